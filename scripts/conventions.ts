@@ -50,7 +50,25 @@ const effectInternals = [
   /(?<!from |import\()"effect\/([a-z]+\/)?[A-Z]/
 ]
 
+/** The files whose classes have `#` members, because `private` would hide nothing at run time. */
+const hidesMembers = [
+  // Programs get these handles and sessions, and may log, compare or enumerate them.
+  /domain\/src\/(collections\/(\w+\/)?(D[A-Z]\w+|\w+Impl)|jobs\/JobsImpl)\.ts$/,
+  /\/src\/(sessions|client)\/(Sessions|SessionEnd|ClientSessions?)\.ts$/,
+  // These hold tokens or keys.
+  /server\/src\/(auth\/Authenticator|client\/transport\/(ClientLogin|failover|webSocketTransport)|serve\/net\/tls)\.ts$/,
+  // Node adds properties of its own to a stream.
+  /server\/(src\/serve\/net\/CountedStream|test\/client\/simulation\/Network)\.ts$/,
+  // These test what Weft does with such members of the user's classes.
+  /\/(immutableStates|unchanged)\.test\.ts$/
+]
+
 const rules: ReadonlyArray<Rule> = [
+  {
+    files: new RegExp(`^(?!.*(${hidesMembers.map(({ source }) => source).join("|")})).*\\.tsx?$`),
+    line: /^\s+((static|readonly|async|get|set) )*\*?#[a-zA-Z]\w*[(<:?! ]/,
+    message: "write `private`, or list the file in `hidesMembers` if its members must be hidden at run time"
+  },
   {
     files: /^packages\/domain\/src\/(?!interop\/)/,
     line: new RegExp(effectInternals.map(({ source }) => source).join("|")),

@@ -26,27 +26,27 @@ class Line {
   millis = (): number => 0
   /** A connection that sends "held" gets no responses from then on, until this Promise settles. */
   released: Promise<unknown> = Promise.resolve()
-  readonly #sockets = new Set<net.Socket>()
+  private readonly sockets = new Set<net.Socket>()
 
   /** Breaks all connections. What the process has sent still arrives, perhaps after its second copy. */
   cut(): void {
-    for (const socket of this.#sockets) socket.destroy()
-    this.#sockets.clear()
+    for (const socket of this.sockets) socket.destroy()
+    this.sockets.clear()
   }
 
   connect(client: net.Socket, port: number): void {
     const server = net.connect({ port, host: "127.0.0.1", noDelay: true })
-    this.#sockets.add(client)
+    this.sockets.add(client)
     let gate: Promise<unknown> | undefined
     client.on("data", (bytes) => {
       this.sent += bytes.toString("latin1")
       if (bytes.includes("held")) gate = this.released
     })
-    this.#forward(client, server, () => undefined)
-    this.#forward(server, client, () => gate)
+    this.forward(client, server, () => undefined)
+    this.forward(server, client, () => gate)
   }
 
-  #forward(from: net.Socket, to: net.Socket, gate: () => Promise<unknown> | undefined): void {
+  private forward(from: net.Socket, to: net.Socket, gate: () => Promise<unknown> | undefined): void {
     let last: Promise<unknown> = Promise.resolve()
     const later = (action: () => unknown): void => {
       const arrived = new Promise((resolve) => setTimeout(resolve, this.millis()))

@@ -164,7 +164,9 @@ describe("conventions", () => {
       "const byEngine = new WeakMap<Engine, number>()",
       "export const byName = new Map<string, number>()",
       `const mark: unique symbol = Symbol("mark")`,
-      "const a = b.store === Store"
+      "const a = b.store === Store",
+      "  readonly #a = 1",
+      "  *#a() {"
     ),
     ...texts(
       "packages/domain/src/workflows/a.ts",

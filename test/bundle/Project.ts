@@ -16,9 +16,9 @@ export const banner = {
 }
 
 export class Project {
-  readonly #home = fs.mkdtempSync(join(tmpdir(), "weft-bundle-"))
-  readonly folder = join(this.#home, "app")
-  #files = 0
+  private readonly home = fs.mkdtempSync(join(tmpdir(), "weft-bundle-"))
+  readonly folder = join(this.home, "app")
+  private files = 0
 
   constructor() {
     for (const name of ["program.ts", "smallProgram.ts"]) {
@@ -39,7 +39,7 @@ export class Project {
 
   /** Returns the path of a bundle in a folder of its own, with only the packages `beside`. Throws at a warning, too. */
   async bundle(entry: string, options: BuildOptions, beside: ReadonlyArray<string> = []): Promise<string> {
-    const folder = join(this.#home, `bundle${++this.#files}`)
+    const folder = join(this.home, `bundle${++this.files}`)
     const outfile = join(folder, options.format === "cjs" ? "app.cjs" : "app.mjs")
     const input = { absWorkingDir: this.folder, entryPoints: [entry] }
     const { warnings } = await build({ ...input, bundle: true, platform: "node", outfile, ...options })
@@ -50,7 +50,7 @@ export class Project {
 
   /** Runs a command in an empty folder. Returns its lines of output, and what else it said if it has failed. */
   run([program, ...args]: ReadonlyArray<string>): Promise<ReadonlyArray<string>> {
-    const cwd = fs.mkdtempSync(join(this.#home, "run"))
+    const cwd = fs.mkdtempSync(join(this.home, "run"))
     return new Promise((resolve) =>
       execFile(program!, args, { cwd, timeout: 600_000 }, (error, stdout) =>
         resolve([...stdout.split("\n"), ...(error === null ? [] : [error.message])].filter((line) => line !== ""))
@@ -70,6 +70,6 @@ export class Project {
   }
 
   remove(): void {
-    fs.rmSync(this.#home, { recursive: true, force: true })
+    fs.rmSync(this.home, { recursive: true, force: true })
   }
 }

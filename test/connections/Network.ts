@@ -43,11 +43,11 @@ export class Network {
   onRequest: (wire: Wire, text: string) => string = (_, text) => text
   onResponse: (wire: Wire, text: string) => void = () => {}
   /** The port of the proxy for each port of a server. */
-  readonly #ports = new Map<number, number>()
-  readonly #proxies: Array<net.Server> = []
-  readonly #sockets: Array<net.Socket> = []
-  readonly #busyUntilMillis = { up: 0, down: 0 }
-  #isRefusing = false
+  private readonly ports = new Map<number, number>()
+  private readonly proxies: Array<net.Server> = []
+  private readonly sockets: Array<net.Socket> = []
+  private readonly busyUntilMillis = { up: 0, down: 0 }
+  private isRefusing = false
 
   get open(): ReadonlyArray<Wire> {
     return this.wires.filter(({ isOpen }) => isOpen)
@@ -55,81 +55,87 @@ export class Network {
 
   /** Returns an address with the ports of the proxies. */
   through(url: string): string {
-    return url.replaceAll(/(?<=:)\d{5}\b/g, this.#mapPort)
+    return url.replaceAll(/(?<=:)\d{5}\b/g, this.mapPort)
   }
 
-  readonly #mapPort = (port: string): string => String(this.#ports.get(Number(port)) ?? port)
+  private readonly mapPort = (port: string): string => String(this.ports.get(Number(port)) ?? port)
 
   async listen(ports: ReadonlyArray<number>): Promise<this> {
     for (const [index, port] of ports.entries()) {
-      const proxy = net.createServer({ noDelay: true }, (client) => this.#accept(client, port, index))
+      const proxy = net.createServer({ noDelay: true }, (client) => this.accept(client, port, index))
       await once(proxy.listen(0, "127.0.0.1"), "listening")
-      this.#proxies.push(proxy)
-      this.#ports.set(port, (proxy.address() as net.AddressInfo).port)
+      this.proxies.push(proxy)
+      this.ports.set(port, (proxy.address() as net.AddressInfo).port)
     }
     return this
   }
 
   /** Breaks or silences all connections, also new ones. Returns the function that ends this. */
   beginOutage(how: "refuses" | "is silent"): () => void {
-    const breakAll = () => this.#sockets.forEach((socket) => socket.destroy())
+    const breakAll = () => this.sockets.forEach((socket) => socket.destroy())
     for (const wire of this.wires) wire.isSilent = true
     this.silentHandshakes = Infinity
-    this.#isRefusing = how === "refuses"
-    if (this.#isRefusing) breakAll()
+    this.isRefusing = how === "refuses"
+    if (this.isRefusing) breakAll()
     return () => {
       this.silentHandshakes = 0
-      this.#isRefusing = false
+      this.isRefusing = false
       breakAll()
     }
   }
 
   close(): void {
-    for (const proxy of this.#proxies) proxy.close()
-    for (const socket of this.#sockets) socket.destroy()
+    for (const proxy of this.proxies) proxy.close()
+    for (const socket of this.sockets) socket.destroy()
   }
 
-  #accept(client: net.Socket, port: number, index: number): void {
-    if (this.#isRefusing) return void client.destroy()
+  private accept(client: net.Socket, port: number, index: number): void {
+    if (this.isRefusing) return void client.destroy()
     const wire: Wire = { server: index, purpose: "calls", isSilent: this.silentHandshakes > 0, isOpen: true }
     if (wire.isSilent) this.silentHandshakes--
     const server = net.connect({ port, host: "127.0.0.1", noDelay: true })
     this.wires.push(wire)
-    this.#sockets.push(client, server)
+    this.sockets.push(client, server)
     client.on("close", () => (wire.isOpen = false))
-    this.#forward(wire, client, server, "up", (text) => {
+    this.forward(wire, client, server, "up", (text) => {
       if (wire.purpose === "calls") wire.purpose = purposes.find(([, sign]) => sign.test(text))?.[0] ?? "calls"
       return this.onRequest(wire, text)
     })
-    this.#forward(wire, server, client, "down", (text) => {
+    this.forward(wire, server, client, "down", (text) => {
       this.onResponse(wire, text)
       // Sentinels and the nodes of a cluster name servers, which the process must reach through the proxies, too.
       const namesServers = wire.purpose === "slots" || wire.purpose === "Sentinel"
-      return namesServers ? text.replaceAll(/(?<=[:\n])\d{5}(?=\r\n)/g, this.#mapPort) : text
+      return namesServers ? text.replaceAll(/(?<=[:\n])\d{5}(?=\r\n)/g, this.mapPort) : text
     })
   }
 
   /** Takes all bytes at once, as large buffers do. So the sender can't see how far they have come. */
-  #forward(wire: Wire, from: net.Socket, to: net.Socket, way: "up" | "down", change: (text: string) => string): void {
+  private forward(
+    wire: Wire,
+    from: net.Socket,
+    to: net.Socket,
+    way: "up" | "down",
+    change: (text: string) => string
+  ): void {
     let last = Promise.resolve()
     from.on("error", () => {})
     from.on("data", (data) => {
       if (wire.isSilent) return
       const bytes = Buffer.from(change(data.toString("latin1")), "latin1")
-      last = last.then(() => this.#carry(bytes, to, way))
+      last = last.then(() => this.carry(bytes, to, way))
     })
     from.on("close", () => {
       if (!wire.isSilent) void last.then(() => to.end())
     })
   }
 
-  async #carry(bytes: Buffer, to: net.Socket, way: "up" | "down"): Promise<void> {
+  private async carry(bytes: Buffer, to: net.Socket, way: "up" | "down"): Promise<void> {
     if (this.bytesPerSecond === Infinity) return void to.write(bytes)
     for (let start = 0; start < bytes.length && !to.destroyed; start += packetBytes) {
       const packet = bytes.subarray(start, start + packetBytes)
       const now = performance.now()
-      const endMillis = Math.max(now, this.#busyUntilMillis[way]) + (1000 * packet.length) / this.bytesPerSecond
-      this.#busyUntilMillis[way] = endMillis
+      const endMillis = Math.max(now, this.busyUntilMillis[way]) + (1000 * packet.length) / this.bytesPerSecond
+      this.busyUntilMillis[way] = endMillis
       await sleep(endMillis - now)
       to.write(packet)
     }

@@ -45,15 +45,15 @@ class Application {
   readonly workers: Array<Worker> = []
   /** The kinds of tasks that the load adds. */
   kinds: ReadonlyArray<Release> = ["old"]
-  readonly #address: string
-  readonly #random = new Prng(seed)
+  private readonly address: string
+  private readonly random = new Prng(seed)
 
   constructor(address: string) {
-    this.#address = address
+    this.address = address
   }
 
   start(release: Release) {
-    const child = fork(path.join(import.meta.dirname, "rollingWorker.ts"), [this.#address, release], {
+    const child = fork(path.join(import.meta.dirname, "rollingWorker.ts"), [this.address, release], {
       stdio: ["ignore", "ignore", process.env["WEFT_SEED"] ? "inherit" : "ignore", "ipc"]
     })
     const worker = { child, release, readyMillis: Infinity, stoppedMillis: Infinity }
@@ -74,8 +74,8 @@ class Application {
     assert.strictEqual(worker.child.exitCode, 130)
   })
 
-  add(kind = this.#random.pick(this.kinds)) {
-    const task = { kind, n: this.added.length, millis: this.#random.below(600) }
+  add(kind = this.random.pick(this.kinds)) {
+    const task = { kind, n: this.added.length, millis: this.random.below(600) }
     this.added.push({ ...task, atMillis: Date.now() })
     return Effect.all([jobs.add(task), items.offer(task), Task.execute(task, { discard: true })], { concurrency: 3 })
   }

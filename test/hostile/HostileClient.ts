@@ -191,67 +191,67 @@ export class HostileClient {
   /** The tags of the calls that have succeeded or sent a part of a stream, and how often. */
   readonly successes = new Map<string, number>()
   readonly sent = new Set<string>()
-  readonly #changed = Latch.makeUnsafe()
-  readonly #open = new Map<string, Request>()
-  readonly #prng: Prng
-  #link: { readonly socket: Duplex; readonly send: (message: object) => void } | undefined
-  #ids = 0
+  private readonly changed = Latch.makeUnsafe()
+  private readonly open = new Map<string, Request>()
+  private readonly prng: Prng
+  private link: { readonly socket: Duplex; readonly send: (message: object) => void } | undefined
+  private ids = 0
 
-  readonly #way: Way
-  readonly #forbidden: RegExp
+  private readonly way: Way
+  private readonly forbidden: RegExp
 
   /** `forbidden` finds what this client must never receive. */
   constructor(way: Way, prng: Prng, forbidden = new RegExp(canary)) {
-    this.#way = way
-    this.#prng = prng
-    this.#forbidden = forbidden
+    this.way = way
+    this.prng = prng
+    this.forbidden = forbidden
   }
 
-  readonly close = Effect.sync(() => void this.#link?.socket.destroy())
+  readonly close = Effect.sync(() => void this.link?.socket.destroy())
 
   private readonly connect = Effect.gen({ self: this }, function* () {
-    const parser = (yield* Effect.provide(RpcSerialization, this.#way.format)).makeUnsafe()
-    const socket = this.#way.open()
-    socket.on("error", () => {}).on("close", () => this.#changed.openUnsafe())
-    yield* Effect.orDie(introduce(socket, this.#way.token))
+    const parser = (yield* Effect.provide(RpcSerialization, this.way.format)).makeUnsafe()
+    const socket = this.way.open()
+    socket.on("error", () => {}).on("close", () => this.changed.openUnsafe())
+    yield* Effect.orDie(introduce(socket, this.way.token))
     const send = (message: object) => void socket.write(parser.encode(message)!)
     let tail = ""
     socket.on("data", (bytes: Buffer) => {
       const text = tail + bytes.toString("latin1")
-      const at = text.search(this.#forbidden)
+      const at = text.search(this.forbidden)
       if (at >= 0) this.leaks.push(JSON.stringify(text.slice(Math.max(0, at - 200), at + 100)))
       tail = text.slice(-20)
       // The parser is that of the server's messages.
-      for (const message of parser.decode(bytes) as ReadonlyArray<FromServerEncoded>) this.#receive(message, send)
-      this.#changed.openUnsafe()
+      for (const message of parser.decode(bytes) as ReadonlyArray<FromServerEncoded>) this.receive(message, send)
+      this.changed.openUnsafe()
     })
     socket.resume()
     return { socket, send }
   })
 
-  #receive(message: FromServerEncoded | Push, send: (message: object) => void): void {
+  private receive(message: FromServerEncoded | Push, send: (message: object) => void): void {
     // The server has ended all calls of the connection.
-    if (message._tag === "Defect") this.#open.clear()
+    if (message._tag === "Defect") this.open.clear()
     if (message._tag !== "Exit" && message._tag !== "Chunk" && message._tag !== "Push") return
     const { requestId } = message
-    const request = this.#open.get(String(requestId))
+    const request = this.open.get(String(requestId))
     if (request !== undefined && (message._tag !== "Exit" || request.hasSucceeded(message.exit)))
       this.successes.set(request.tag, (this.successes.get(request.tag) ?? 0) + 1)
     if (message._tag === "Chunk") send({ _tag: "Ack", requestId })
-    if (message._tag === "Exit") this.#open.delete(String(requestId))
+    if (message._tag === "Exit") this.open.delete(String(requestId))
   }
 
   /** Sends the requests at once, and waits for those that can't wait. Interrupts what is left of the round before. */
   readonly round = Effect.fnUntraced({ self: this }, function* (requests: ReadonlyArray<Request>) {
-    if (this.#link === undefined || this.#link.socket.destroyed) this.#link = yield* this.connect
-    const { send, socket } = this.#link
-    const before = [...this.#open.keys()]
+    if (this.link === undefined || this.link.socket.destroyed) this.link = yield* this.connect
+    const { send, socket } = this.link
+    const before = [...this.open.keys()]
     for (const request of requests) {
-      const id = String(++this.#ids)
-      const headers = headersOf(this.#prng, this.#ids)
+      const id = String(++this.ids)
+      const headers = headersOf(this.prng, this.ids)
       // Under an old id, a call gets the result that this user had before, whatever it asks for now.
       const isCopy = headers.some(([, value]) => value === sharedCall)
-      this.#open.set(id, isCopy ? { ...request, hasSucceeded: () => false } : request)
+      this.open.set(id, isCopy ? { ...request, hasSucceeded: () => false } : request)
       this.sent.add(request.tag)
       send({
         _tag: "Request",
@@ -262,17 +262,17 @@ export class HostileClient {
       })
     }
     for (const requestId of before) {
-      this.#open.delete(requestId)
+      this.open.delete(requestId)
       send({ _tag: "Interrupt", requestId })
     }
-    while (!socket.destroyed && [...this.#open.values()].some(({ mayWait }) => !mayWait)) {
-      this.#changed.closeUnsafe()
-      yield* this.#changed.await
+    while (!socket.destroyed && [...this.open.values()].some(({ mayWait }) => !mayWait)) {
+      this.changed.closeUnsafe()
+      yield* this.changed.await
     }
   })
 
   /** The tags of the calls that have no response yet. */
   get unanswered(): ReadonlyArray<string> {
-    return [...this.#open.values()].filter(({ mayWait }) => !mayWait).map(({ tag }) => tag)
+    return [...this.open.values()].filter(({ mayWait }) => !mayWait).map(({ tag }) => tag)
   }
 }

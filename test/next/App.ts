@@ -22,18 +22,18 @@ export const until = async (what: string, holds: () => boolean | Promise<boolean
 /** A program that goes on, in a process group of its own. */
 export class Process {
   output = ""
-  readonly #child: ChildProcess
-  readonly #ended: Promise<ReadonlyArray<unknown>>
+  private readonly child: ChildProcess
+  private readonly ended: Promise<ReadonlyArray<unknown>>
 
   constructor(cwd: string, env: NodeJS.ProcessEnv, args: ReadonlyArray<string>) {
-    this.#child = spawn(process.execPath, args, { cwd, env, detached: true, stdio: ["ignore", "pipe", "pipe"] })
-    for (const stream of [this.#child.stdout!, this.#child.stderr!]) stream.on("data", (text) => (this.output += text))
-    this.#ended = once(this.#child, "close")
+    this.child = spawn(process.execPath, args, { cwd, env, detached: true, stdio: ["ignore", "pipe", "pipe"] })
+    for (const stream of [this.child.stdout!, this.child.stderr!]) stream.on("data", (text) => (this.output += text))
+    this.ended = once(this.child, "close")
   }
 
   /** Waits for a line of output, and returns its match. */
   async prints(pattern: RegExp): Promise<RegExpExecArray> {
-    await until(String(pattern), () => pattern.test(this.output) || this.#child.exitCode !== null)
+    await until(String(pattern), () => pattern.test(this.output) || this.child.exitCode !== null)
     const match = pattern.exec(this.output)
     if (match === null) throw new Error(`The process has ended without ${pattern}:\n${this.output}`)
     return match
@@ -41,19 +41,19 @@ export class Process {
 
   /** Asks it to end, and returns its exit code. */
   async stop(): Promise<unknown> {
-    this.#child.kill("SIGTERM")
-    return (await this.#ended)[0]
+    this.child.kill("SIGTERM")
+    return (await this.ended)[0]
   }
 
   kill(): void {
-    if (this.#child.exitCode === null && this.#child.signalCode === null) process.kill(-this.#child.pid!, "SIGKILL")
+    if (this.child.exitCode === null && this.child.signalCode === null) process.kill(-this.child.pid!, "SIGKILL")
   }
 }
 
 export class App {
   readonly folder: string
   readonly processes: Array<Process> = []
-  readonly #env = { ...process.env, NEXT_TELEMETRY_DISABLED: "1", NO_COLOR: "1" }
+  private readonly env = { ...process.env, NEXT_TELEMETRY_DISABLED: "1", NO_COLOR: "1" }
 
   constructor(folder: string) {
     this.folder = folder
@@ -84,7 +84,7 @@ export class App {
 
   /** Returns all output, or throws with it. */
   async run(program: string, ...args: ReadonlyArray<string>): Promise<string> {
-    const options = { cwd: this.folder, env: this.#env, maxBuffer: 1 << 26 }
+    const options = { cwd: this.folder, env: this.env, maxBuffer: 1 << 26 }
     const { stderr, stdout } = await promisify(execFile)(program, args, options).catch((error) => {
       throw new Error(`${error.message}\n${error.stdout}`)
     })
@@ -93,7 +93,7 @@ export class App {
 
   /** Starts a program of `node_modules/.bin`. */
   start(program: string, ...args: ReadonlyArray<string>): Process {
-    const started = new Process(this.folder, this.#env, [join("node_modules", ".bin", program), ...args])
+    const started = new Process(this.folder, this.env, [join("node_modules", ".bin", program), ...args])
     this.processes.push(started)
     return started
   }

@@ -37,50 +37,50 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  readonly #sim = Sim.make({ idleIterations: 1 })
-  readonly #store = MemoryBackend.make()
-  #fault: Fault = {}
-  readonly #healed = Latch.makeUnsafe(true)
+  private readonly sim = Sim.make({ idleIterations: 1 })
+  private readonly store = MemoryBackend.make()
+  private fault: Fault = {}
+  private readonly healed = Latch.makeUnsafe(true)
   /** Waits until a server, too, has noticed the end of an outage. */
-  readonly untilHealed = Effect.andThen(this.#healed.await, Effect.sleep(500))
-  #broken = Deferred.makeUnsafe<never, StoreError>()
-  readonly #options: StoreOptions
+  readonly untilHealed = Effect.andThen(this.healed.await, Effect.sleep(500))
+  private broken = Deferred.makeUnsafe<never, StoreError>()
+  private readonly options: StoreOptions
 
   /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
   constructor(options: StoreOptions = { commitGraceMillis: 300 }) {
-    this.#options = options
+    this.options = options
   }
 
-  #unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
+  private unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
     return Effect.suspend(() => {
-      const fault = this.#fault[call]
+      const fault = this.fault[call]
       if (fault === undefined) return run()
       if (typeof fault === "object") return Effect.fail(fault)
-      return Effect.andThen(fault === "silence" ? this.#healed.await : Effect.sleep(fault), run)
+      return Effect.andThen(fault === "silence" ? this.healed.await : Effect.sleep(fault), run)
     })
   }
 
   readonly faulty = Layer.succeed(
     Backend,
     FarStore.remote({
-      ...this.#store,
-      read: (request) => this.#unless("read", () => this.#store.read(request)),
+      ...this.store,
+      read: (request) => this.unless("read", () => this.store.read(request)),
       commit: (requests) =>
         Effect.tap(
-          this.#unless("commit", () => this.#store.commit(requests)),
-          this.#unless("response", () => Effect.void)
+          this.unless("commit", () => this.store.commit(requests)),
+          this.unless("response", () => Effect.void)
         ),
       // On most stores, the question for an outcome is a commit with the same id.
       outcome: (id) =>
         Effect.mapError(
-          this.#unless("outcome", () => this.#store.outcome(id)),
+          this.unless("outcome", () => this.store.outcome(id)),
           (error) =>
             error === unknown ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence }) : error
         ),
       changes: (request) =>
         Stream.unwrap(
-          this.#unless("changes", () =>
-            Effect.succeed(Stream.interruptWhen(this.#store.changes(request), Deferred.await(this.#broken)))
+          this.unless("changes", () =>
+            Effect.succeed(Stream.interruptWhen(this.store.changes(request), Deferred.await(this.broken)))
           )
         )
     })
@@ -89,42 +89,42 @@ export class Stage {
   /** Runs `during` while the store has a fault. */
   outage<A, E, R>(fault: Fault, during: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.suspend(() => {
-      this.#fault = fault
-      this.#healed.closeUnsafe()
+      this.fault = fault
+      this.healed.closeUnsafe()
       if (fault.changes !== undefined) {
-        Deferred.doneUnsafe(this.#broken, Effect.fail(fault.changes))
-        this.#broken = Deferred.makeUnsafe()
+        Deferred.doneUnsafe(this.broken, Effect.fail(fault.changes))
+        this.broken = Deferred.makeUnsafe()
       }
       return Effect.ensuring(
         during,
         Effect.andThen(
-          Effect.sync(() => (this.#fault = {})),
-          this.#healed.open
+          Effect.sync(() => (this.fault = {})),
+          this.healed.open
         )
       )
     })
   }
 
   /** Opens a process that no fault reaches. */
-  readonly healthy = open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.#store))))
+  readonly healthy = open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.store))))
 
   get local() {
-    return open(Store.layer(this.faulty, this.#options))
+    return open(Store.layer(this.faulty, this.options))
   }
 
   /** Starts a server on the faulty store for each host, and opens a client. */
   client(record: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
-    return this.#connect(record, Collections.layerRemote<{}>(record, options), hosts)
+    return this.connect(record, Collections.layerRemote<{}>(record, options), hosts)
   }
 
   /** The same for a process whose store is the server. */
   get onRemoteStore() {
-    return this.#connect({}, Store.layer(RemoteBackend.layer(), this.#options), ["server"])
+    return this.connect({}, Store.layer(RemoteBackend.layer(), this.options), ["server"])
   }
 
-  #connect<S, X>(record: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
+  private connect<S, X>(record: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
-      const world = new World(this.#sim, new Prng(1), yield* Effect.context())
+      const world = new World(this.sim, new Prng(1), yield* Effect.context())
       const network = new Network(world, { delay: 0, loss: 0 })
       const server = Layer.provide(
         StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")), rawStore: true }),
@@ -140,7 +140,7 @@ export class Stage {
 
   run<A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> {
     const logger = Logger.make(({ message }) => this.logs.push(String(message)))
-    return this.#sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, "5 minutes")), Logger.layer([logger])))
+    return this.sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, "5 minutes")), Logger.layer([logger])))
   }
 
   countLogs(text: string): number {

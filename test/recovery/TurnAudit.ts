@@ -27,73 +27,73 @@ export class TurnAudit {
   /** The turns that no client has ended, so that the others had to wait for their leases. */
   expired = 0
   /** In the order of arrival. */
-  #tickets: ReadonlyArray<Ticket> = []
-  readonly #sim: Sim
+  private tickets: ReadonlyArray<Ticket> = []
+  private readonly sim: Sim
 
   constructor(sim: Sim) {
-    this.#sim = sim
+    this.sim = sim
   }
 
   watch<S extends Store>(store: S): S {
     const read: Store["read"] = (request) =>
       Effect.suspend(() => {
-        const ticket = request.turn && this.#ask(request.turn)
+        const ticket = request.turn && this.ask(request.turn)
         return Effect.tap(store.read(request), ({ hasTurn }) =>
-          Effect.sync(() => ticket && (hasTurn === true ? this.#grant(ticket) : this.#end(ticket.client, ticket.slot)))
+          Effect.sync(() => ticket && (hasTurn === true ? this.grant(ticket) : this.end(ticket.client, ticket.slot)))
         )
       })
     const commit: Store["commit"] = (requests) =>
       Effect.suspend(() => {
-        const mustFail = requests.map((request) => this.#writesIntoForeignTurn(request))
-        for (const { id, turn, turnSlot } of requests) if (turn === "ends") this.#end(id!.client, turnSlot)
+        const mustFail = requests.map((request) => this.writesIntoForeignTurn(request))
+        for (const { id, turn, turnSlot } of requests) if (turn === "ends") this.end(id!.client, turnSlot)
         return Effect.tap(store.commit(requests), (replies) =>
           Effect.sync(() => {
-            if (replies.some(({ _tag }, i) => _tag === "Committed" && mustFail[i])) this.#note("a write ignores a turn")
+            if (replies.some(({ _tag }, i) => _tag === "Committed" && mustFail[i])) this.note("a write ignores a turn")
           })
         )
       })
     return { ...store, read, commit }
   }
 
-  #note(fault: string): void {
-    this.faults.push(`${fault}, at ${Math.round(this.#sim.elapsedMillis)} ms`)
+  private note(fault: string): void {
+    this.faults.push(`${fault}, at ${Math.round(this.sim.elapsedMillis)} ms`)
   }
 
-  #current(): ReadonlyArray<Ticket> {
-    const isOver = ({ expiresAt }: Ticket) => expiresAt <= this.#sim.elapsedMillis + lagMillis
-    this.expired += this.#tickets.filter((ticket) => ticket.isHeld && isOver(ticket)).length
-    return (this.#tickets = this.#tickets.filter((ticket) => !isOver(ticket)))
+  private current(): ReadonlyArray<Ticket> {
+    const isOver = ({ expiresAt }: Ticket) => expiresAt <= this.sim.elapsedMillis + lagMillis
+    this.expired += this.tickets.filter((ticket) => ticket.isHeld && isOver(ticket)).length
+    return (this.tickets = this.tickets.filter((ticket) => !isOver(ticket)))
   }
 
-  #end(client: string, slot = 0): void {
-    this.#tickets = this.#current().filter((ticket) => ticket.client !== client || (ticket.slot ?? 0) !== slot)
+  private end(client: string, slot = 0): void {
+    this.tickets = this.current().filter((ticket) => ticket.client !== client || (ticket.slot ?? 0) !== slot)
   }
 
-  #ask(request: TurnRequest): Ticket | undefined {
-    this.#end(request.client, request.slot)
+  private ask(request: TurnRequest): Ticket | undefined {
+    this.end(request.client, request.slot)
     if (request.keys.length === 0) return undefined
-    const ticket = { ...request, isHeld: false, expiresAt: this.#sim.elapsedMillis + maxTurnWaitMillis }
+    const ticket = { ...request, isHeld: false, expiresAt: this.sim.elapsedMillis + maxTurnWaitMillis }
     this.asked++
-    this.#tickets = [...this.#tickets, ticket]
-    if (ticket.keys.length > 1 && this.#mustWait(ticket)) this.waitsForSeveralKeys++
+    this.tickets = [...this.tickets, ticket]
+    if (ticket.keys.length > 1 && this.mustWait(ticket)) this.waitsForSeveralKeys++
     return ticket
   }
 
-  #mustWait(ticket: Ticket): boolean {
-    const tickets = this.#current()
+  private mustWait(ticket: Ticket): boolean {
+    const tickets = this.current()
     const earlier = tickets.slice(0, Math.max(tickets.indexOf(ticket), 0))
     return earlier.some(({ keys }) => keys.some((key) => ticket.keys.includes(key)))
   }
 
-  #grant(ticket: Ticket): void {
-    if (this.#mustWait(ticket)) this.#note("a turn overtakes an earlier one")
+  private grant(ticket: Ticket): void {
+    if (this.mustWait(ticket)) this.note("a turn overtakes an earlier one")
     ticket.isHeld = true
-    ticket.expiresAt = this.#sim.elapsedMillis + turnLeaseMillis
+    ticket.expiresAt = this.sim.elapsedMillis + turnLeaseMillis
   }
 
-  #writesIntoForeignTurn({ id, turn, writes }: CommitRequest): boolean {
+  private writesIntoForeignTurn({ id, turn, writes }: CommitRequest): boolean {
     if (turn === undefined) return false
-    const taken = this.#current().flatMap(({ client, isHeld, keys }) => (isHeld && client !== id?.client ? keys : []))
+    const taken = this.current().flatMap(({ client, isHeld, keys }) => (isHeld && client !== id?.client ? keys : []))
     return writes.some((write) => "key" in write && taken.includes(write.key))
   }
 }

@@ -50,11 +50,11 @@ class Links {
   /** Opens after the history, so that the dead process can close its store. */
   readonly afterwards = Latch.makeUnsafe()
   readonly audit: TurnAudit
-  #lastBatches = 0
-  readonly #sim: Sim
+  private lastBatches = 0
+  private readonly sim: Sim
 
   constructor(sim: Sim) {
-    this.#sim = sim
+    this.sim = sim
     this.audit = new TurnAudit(sim)
   }
 
@@ -62,12 +62,12 @@ class Links {
     // A batch may also delete a priority cell. If that one were refused, all others would rightly wait for the cell's lease.
     const isRefused = (requests: ReadonlyArray<CommitRequest>) => {
       const isLast = requests.at(-1)!.turn === "ends" && requests.every(({ turn }) => turn !== undefined)
-      return hasRefusals && isLast && ++this.#lastBatches % 5 === 0
+      return hasRefusals && isLast && ++this.lastBatches % 5 === 0
     }
     const whileAlive = Effect.suspend(() => (this.dead?.process === process ? this.afterwards.await : Effect.void))
     const send = <A, E>(call: () => Effect.Effect<A, E>, holds: "turn" | "priority", isHeld: (reply: A) => boolean) =>
       Effect.tap(Effect.flatMap(whileAlive, call), (reply) => {
-        if (this.#sim.elapsedMillis < this.killsUntil && isHeld(reply)) this.dead ??= { process, holds }
+        if (this.sim.elapsedMillis < this.killsUntil && isHeld(reply)) this.dead ??= { process, holds }
         return whileAlive
       })
     return {

@@ -32,15 +32,15 @@ const eventually = <A, E, R>(self: Effect.Effect<A, E, R>, until: (value: A) => 
   Effect.repeat(self, { schedule: Schedule.spaced(50), until })
 
 class Workers {
-  readonly #address: string
+  private readonly address: string
   readonly all: Array<{ readonly child: ChildProcess; readonly said: Array<unknown> }> = []
 
   constructor(address: string) {
-    this.#address = address
+    this.address = address
   }
 
   start(): void {
-    const child = fork(path.join(import.meta.dirname, "orderWorker.ts"), [this.#address], {
+    const child = fork(path.join(import.meta.dirname, "orderWorker.ts"), [this.address], {
       stdio: ["ignore", "ignore", process.env["WEFT_SEED"] ? "inherit" : "ignore", "ipc"]
     })
     const said: Array<unknown> = []

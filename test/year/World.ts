@@ -23,7 +23,7 @@ export class World {
   jumpMillis = 0
   /** How long a call takes to the store. */
   latencyMillis = 1
-  #machines = 0
+  private machines = 0
 
   constructor(seed?: number) {
     this.sim = Sim.make({ seed, idleIterations: 1 })
@@ -43,9 +43,9 @@ export class World {
   }
 
   /** Another machine has the same wall time, and another uptime. */
-  #newClock(): Clock.Clock {
+  private newClock(): Clock.Clock {
     const { clock } = this.sim
-    const uptimeNanos = BigInt(++this.#machines) * 60_000_000_000n
+    const uptimeNanos = BigInt(++this.machines) * 60_000_000_000n
     const monotonic = () => clock.monotonicTimeNanosUnsafe() + uptimeNanos
     const millis = () => clock.currentTimeMillisUnsafe() + this.jumpMillis
     return {
@@ -61,7 +61,7 @@ export class World {
   start() {
     return Effect.gen({ self: this }, function* () {
       const scope = Scope.makeUnsafe()
-      const onMachine = Effect.provideService(Clock.Clock, this.#newClock())
+      const onMachine = Effect.provideService(Clock.Clock, this.newClock())
       const killed = Deferred.makeUnsafe<undefined>()
       let callsLeft = Infinity
       const there = Effect.suspend(() => {

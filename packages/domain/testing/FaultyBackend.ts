@@ -99,19 +99,19 @@ export class Faults {
   readonly calls: Record<Call, number> = { read: 0, commit: 0, outcome: 0, change: 0 }
   /** Requests that the caller has given up and that will still arrive. */
   inFlight = 0
-  readonly #plan: Plan
-  readonly #prng: Prng
-  readonly #script = new Map<string, Fault>()
-  #healed = false
-  #stalledUntil = 0
-  #sentCalls = 0
+  private readonly plan: Plan
+  private readonly prng: Prng
+  private readonly script = new Map<string, Fault>()
+  private healed = false
+  private stalledUntil = 0
+  private sentCalls = 0
 
   constructor(plan: Plan) {
-    this.#plan = plan
-    this.#prng = new Prng(plan.seed)
+    this.plan = plan
+    this.prng = new Prng(plan.seed)
     for (const { call, fault, nth } of plan.script ?? []) {
       if (!faultsOf[call].includes(fault)) throw new RangeError(`a ${call} knows no fault "${fault}"`)
-      this.#script.set(`${call} ${nth}`, fault)
+      this.script.set(`${call} ${nth}`, fault)
     }
   }
 
@@ -120,19 +120,19 @@ export class Faults {
     const faulty = Effect.gen({ self: this }, function* () {
       const inner = yield* Backend
       const scope = yield* Effect.scope
-      return this.#wrap(inner, scope)
+      return this.wrap(inner, scope)
     })
     return Layer.effect(Backend, faulty).pipe(Layer.provide(backend))
   }
 
   /** Injects no more faults. Delays and late requests that have begun still end. */
   heal(): void {
-    this.#healed = true
+    this.healed = true
   }
 
   /** Injects faults again after `heal`. */
   resume(): void {
-    this.#healed = false
+    this.healed = false
   }
 
   /** Number of injected faults. */
@@ -147,24 +147,24 @@ export class Faults {
       .join(", ")
   }
 
-  #wrap(inner: BackendService, scope: Scope.Scope): BackendService {
+  private wrap(inner: BackendService, scope: Scope.Scope): BackendService {
     return Backend.of({
       capabilities: inner.capabilities,
-      read: (request) => this.#callWithFault("read", inner.read(request)),
-      outcome: (id) => this.#callWithFault("outcome", inner.outcome(id)),
-      commit: (requests) => this.#commitWithFault(inner, scope, requests),
-      changes: (request) => inner.changes(request).pipe(Stream.mapEffect((change) => this.#deliverChange(change)))
+      read: (request) => this.callWithFault("read", inner.read(request)),
+      outcome: (id) => this.callWithFault("outcome", inner.outcome(id)),
+      commit: (requests) => this.commitWithFault(inner, scope, requests),
+      changes: (request) => inner.changes(request).pipe(Stream.mapEffect((change) => this.deliverChange(change)))
     })
   }
 
-  #drawFault(call: Call): Fault | undefined {
+  private drawFault(call: Call): Fault | undefined {
     const nth = ++this.calls[call]
-    let fault = this.#script.get(`${call} ${nth}`)
-    if (fault === undefined && !this.#healed) {
-      let roll = this.#prng.unit()
+    let fault = this.script.get(`${call} ${nth}`)
+    if (fault === undefined && !this.healed) {
+      let roll = this.prng.unit()
       for (const candidate of faultsOf[call]) {
-        if (candidate === "newEpoch" && this.#plan.newEpoch === undefined) continue
-        roll -= this.#plan.rates?.[candidate] ?? 0
+        if (candidate === "newEpoch" && this.plan.newEpoch === undefined) continue
+        roll -= this.plan.rates?.[candidate] ?? 0
         if (roll >= 0) continue
         fault = candidate
         break
@@ -174,49 +174,49 @@ export class Faults {
     return fault
   }
 
-  get #maxDelayMillis(): number {
-    return this.#plan.maxDelayMillis ?? 20
+  private get maxDelayMillis(): number {
+    return this.plan.maxDelayMillis ?? 20
   }
 
-  get #delay(): Effect.Effect<void> {
-    return Effect.suspend(() => Effect.sleep(this.#prng.between(1, this.#maxDelayMillis)))
+  private get delay(): Effect.Effect<void> {
+    return Effect.suspend(() => Effect.sleep(this.prng.between(1, this.maxDelayMillis)))
   }
 
   /** Waits for the end of a stall. With `reorder`, waits until another call has overtaken this one. */
-  #waitBeforeSending(fault: Fault | undefined): Effect.Effect<void> {
+  private waitBeforeSending(fault: Fault | undefined): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
-      if (fault === "stall") this.#stalledUntil = Math.max(this.#stalledUntil, now + (this.#plan.stallMillis ?? 100))
-      if (this.#stalledUntil > now) yield* Effect.sleep(this.#stalledUntil - now)
-      if (fault === "delayRequest") yield* this.#delay
+      if (fault === "stall") this.stalledUntil = Math.max(this.stalledUntil, now + (this.plan.stallMillis ?? 100))
+      if (this.stalledUntil > now) yield* Effect.sleep(this.stalledUntil - now)
+      if (fault === "delayRequest") yield* this.delay
       if (fault === "reorder") {
-        const before = this.#sentCalls
-        for (let i = this.#maxDelayMillis; i > 0 && this.#sentCalls === before; i--) yield* Effect.sleep(1)
+        const before = this.sentCalls
+        for (let i = this.maxDelayMillis; i > 0 && this.sentCalls === before; i--) yield* Effect.sleep(1)
       }
-      this.#sentCalls++
+      this.sentCalls++
     })
   }
 
-  #callWithFault<A>(call: "read" | "outcome", run: Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
+  private callWithFault<A>(call: "read" | "outcome", run: Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const fault = this.#drawFault(call)
-      yield* this.#waitBeforeSending(fault)
+      const fault = this.drawFault(call)
+      yield* this.waitBeforeSending(fault)
       if (fault === "refuse" || fault === "dropRequest") {
-        if (fault === "dropRequest") yield* this.#delay
+        if (fault === "dropRequest") yield* this.delay
         return yield* failUnavailable(`the ${call} was not answered (injected: ${fault})`)
       }
       const reply = yield* run
-      if (fault === "dropReply" || fault === "delayReply") yield* this.#delay
+      if (fault === "dropReply" || fault === "delayReply") yield* this.delay
       if (fault === "dropReply") return yield* failUnavailable(`the reply of the ${call} was lost (injected)`)
       return reply
     })
   }
 
-  #commitWithFault(inner: BackendService, scope: Scope.Scope, requests: ReadonlyArray<CommitRequest>) {
+  private commitWithFault(inner: BackendService, scope: Scope.Scope, requests: ReadonlyArray<CommitRequest>) {
     const send = inner.commit(requests)
     const sendLater = Effect.suspend(() => {
       this.inFlight++
-      const lateMillis = this.#prng.between(1, this.#plan.maxLateMillis ?? this.#maxDelayMillis)
+      const lateMillis = this.prng.between(1, this.plan.maxLateMillis ?? this.maxDelayMillis)
       const arrive = Effect.andThen(Effect.sleep(lateMillis), Effect.exit(send))
       const done = Effect.sync(() => {
         this.inFlight--
@@ -224,31 +224,31 @@ export class Faults {
       return Effect.forkIn(Effect.ensuring(arrive, done), scope)
     })
     return Effect.gen({ self: this }, function* () {
-      const fault = this.#drawFault("commit")
-      yield* this.#waitBeforeSending(fault)
+      const fault = this.drawFault("commit")
+      yield* this.waitBeforeSending(fault)
       if (fault === "refuse")
         return yield* failUnavailable("the commit was refused before anything was done (injected)")
-      if (fault === "newEpoch" && this.#plan.newEpoch !== undefined) yield* this.#plan.newEpoch
+      if (fault === "newEpoch" && this.plan.newEpoch !== undefined) yield* this.plan.newEpoch
       if (fault === "dropRequest" || fault === "lateRequest") {
         if (fault === "lateRequest") yield* sendLater
-        yield* this.#delay
+        yield* this.delay
         return yield* failUnknown(requests)
       }
       let replies: ReadonlyArray<Reply> = yield* send
       if (fault === "duplicateReply") replies = yield* send
       if (fault === "duplicateRequest") yield* sendLater
-      if (fault === "delayReply" || fault === "dropReply") yield* this.#delay
+      if (fault === "delayReply" || fault === "dropReply") yield* this.delay
       if (fault === "dropReply") return yield* failUnknown(requests)
       return replies
     })
   }
 
-  #deliverChange(change: Change): Effect.Effect<Change, StoreError> {
+  private deliverChange(change: Change): Effect.Effect<Change, StoreError> {
     return Effect.gen({ self: this }, function* () {
       if (change._tag !== "Commit") return change
-      const fault = this.#drawFault("change")
+      const fault = this.drawFault("change")
       if (fault === "cutFeed") return yield* failUnavailable("the change feed broke (injected): resume it")
-      if (fault === "delayChange") yield* this.#delay
+      if (fault === "delayChange") yield* this.delay
       return fault === "loseWakeup" ? gapFor(change) : change
     })
   }

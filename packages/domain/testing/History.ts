@@ -80,9 +80,9 @@ export const formatOp = (op: Op): string =>
 
 /** Records transactions while a test runs. */
 export class Recorder {
-  readonly #transactions: Array<Transaction> = []
-  readonly #now: () => number
-  #values: number
+  private readonly transactions: Array<Transaction> = []
+  private readonly readClock: () => number
+  private values: number
 
   /**
    * `now` is the clock, by default a counter. `firstValue` is the first result of `value`. Give each process a range of
@@ -90,41 +90,41 @@ export class Recorder {
    */
   constructor(options: { readonly now?: (() => number) | undefined; readonly firstValue?: number | undefined } = {}) {
     let tick = 0
-    this.#now = options.now ?? (() => ++tick)
-    this.#values = (options.firstValue ?? 1) - 1
+    this.readClock = options.now ?? (() => ++tick)
+    this.values = (options.firstValue ?? 1) - 1
   }
 
   /** The current time. */
   now(): number {
-    return this.#now()
+    return this.readClock()
   }
 
   /** Adds a complete transaction. */
   add(transaction: Transaction): void {
-    this.#transactions.push(transaction)
+    this.transactions.push(transaction)
   }
 
   /**
    * Starts a transaction. Fill `ops` while the body runs, empty it at the start of each attempt, then call `end` once.
    */
   begin(process: string): Open {
-    const start = this.#now()
+    const start = this.readClock()
     const ops: Array<Op> = []
     return {
       ops,
       end: (status) => {
-        this.#transactions.push({ process, status, start, end: this.#now(), ops: ops.slice() })
+        this.transactions.push({ process, status, start, end: this.readClock(), ops: ops.slice() })
       }
     }
   }
 
   /** Returns a value that no other write of this recorder has. */
   value(): number {
-    return ++this.#values
+    return ++this.values
   }
 
   history(): History {
-    return this.#transactions
+    return this.transactions
   }
 }
 

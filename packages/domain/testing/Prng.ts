@@ -8,10 +8,10 @@ import { isFullScale } from "./scale.ts"
 export class Prng {
   /** The seed. Print it when a test fails. */
   readonly seed: number
-  #a: number
-  #b: number
-  #c: number
-  #d: number
+  private a: number
+  private b: number
+  private c: number
+  private d: number
 
   constructor(seed: number) {
     this.seed = seed >>> 0
@@ -24,20 +24,20 @@ export class Prng {
       t = Math.imul(t, 0x735a2d97)
       return t ^ (t >>> 15)
     }
-    this.#a = split()
-    this.#b = split()
-    this.#c = split()
-    this.#d = split()
+    this.a = split()
+    this.b = split()
+    this.c = split()
+    this.d = split()
   }
 
   /** An integer from 0 to 2^32 - 1. */
   uint32(): number {
-    const t = (((this.#a + this.#b) | 0) + this.#d) | 0
-    this.#d = (this.#d + 1) | 0
-    this.#a = this.#b ^ (this.#b >>> 9)
-    this.#b = (this.#c + (this.#c << 3)) | 0
-    this.#c = (this.#c << 21) | (this.#c >>> 11)
-    this.#c = (this.#c + t) | 0
+    const t = (((this.a + this.b) | 0) + this.d) | 0
+    this.d = (this.d + 1) | 0
+    this.a = this.b ^ (this.b >>> 9)
+    this.b = (this.c + (this.c << 3)) | 0
+    this.c = (this.c << 21) | (this.c >>> 11)
+    this.c = (this.c + t) | 0
     return t >>> 0
   }
 

@@ -49,39 +49,39 @@ export class Sim implements Scheduler.Scheduler {
   tasks = 0
   /** Simulated milliseconds since the start. */
   elapsedMillis = 0
-  readonly #seed: number
-  readonly #prng: Prng | undefined
-  readonly #onIdle: () => boolean
-  readonly #taskMillis: number
-  readonly #maxIdleIterations: number
-  readonly #sleepers: Array<Sleeper> = []
+  private readonly seed: number
+  private readonly prng: Prng | undefined
+  private readonly onIdle: () => boolean
+  private readonly taskMillis: number
+  private readonly maxIdleIterations: number
+  private readonly sleepers: Array<Sleeper> = []
   /** Handlers share time slices with each other and with heartbeats, as they do on the host's event loop. */
-  readonly #timeSlices = new TimeSlices({
+  private readonly timeSlices = new TimeSlices({
     nowMillis: () => this.elapsedMillis,
-    afterIteration: (task) => this.#schedule(task),
+    afterIteration: (task) => this.schedule(task),
     after: (millis, task) => this.after(millis, task)
   })
-  #queue: Array<() => void> = []
-  #isRunning = false
-  #idleIterations = 0
-  #sleepCount = 0
-  #nextDeadline = Number.POSITIVE_INFINITY
+  private queue: Array<() => void> = []
+  private isRunning = false
+  private idleIterations = 0
+  private sleepCount = 0
+  private nextDeadline = Number.POSITIVE_INFINITY
 
   constructor(options: Options = {}) {
-    this.#seed = options.seed ?? 0
-    this.#prng = options.seed === undefined ? undefined : new Prng(options.seed)
-    this.#onIdle = options.onIdle ?? (() => false)
-    this.#taskMillis = options.taskMillis ?? 0.01
-    this.#maxIdleIterations = options.idleIterations ?? 3
-    this.clock = this.#makeClock()
+    this.seed = options.seed ?? 0
+    this.prng = options.seed === undefined ? undefined : new Prng(options.seed)
+    this.onIdle = options.onIdle ?? (() => false)
+    this.taskMillis = options.taskMillis ?? 0.01
+    this.maxIdleIterations = options.idleIterations ?? 3
+    this.clock = this.makeClock()
   }
 
   /** Provides the scheduler, the clock and randomness to a program and to all fibers that it forks. */
   provide<A, E, R>(program: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return program.pipe(
       Effect.provideService(SessionNames, fromRandom),
-      Effect.provideService(SimulatedTimeSlices, this.#timeSlices),
-      Random.withSeed(this.#seed),
+      Effect.provideService(SimulatedTimeSlices, this.timeSlices),
+      Random.withSeed(this.seed),
       Effect.provideService(Clock.Clock, this.clock),
       Effect.provideService(Scheduler.Scheduler, this)
     )
@@ -94,16 +94,16 @@ export class Sim implements Scheduler.Scheduler {
 
   /** Reports that something waits and only `onIdle` can let it continue. */
   poke(): void {
-    this.#startIterations()
+    this.startIterations()
   }
 
   /** Calls `wake` after a simulated time, as `setTimeout` does. Returns the function that cancels the timer. */
   after(millis: number, wake: () => void): () => void {
-    const sleeper: Sleeper = { at: this.elapsedMillis + millis, order: this.#sleepCount++, wake }
-    this.#sleepers.push(sleeper)
-    this.#nextDeadline = Math.min(this.#nextDeadline, sleeper.at)
-    this.#startIterations()
-    return () => this.#removeSleeper(sleeper)
+    const sleeper: Sleeper = { at: this.elapsedMillis + millis, order: this.sleepCount++, wake }
+    this.sleepers.push(sleeper)
+    this.nextDeadline = Math.min(this.nextDeadline, sleeper.at)
+    this.startIterations()
+    return () => this.removeSleeper(sleeper)
   }
 
   shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
@@ -112,92 +112,92 @@ export class Sim implements Scheduler.Scheduler {
 
   makeDispatcher(): Scheduler.SchedulerDispatcher {
     return {
-      scheduleTask: (task) => this.#schedule(task),
+      scheduleTask: (task) => this.schedule(task),
       flush: () => {
-        while (this.#queue.length > 0) this.#runTasks()
+        while (this.queue.length > 0) this.runTasks()
       }
     }
   }
 
-  #schedule(task: () => void): void {
-    this.#queue.push(task)
-    this.#startIterations()
+  private schedule(task: () => void): void {
+    this.queue.push(task)
+    this.startIterations()
   }
 
-  #startIterations(): void {
-    this.#idleIterations = 0
-    if (this.#isRunning) return
-    this.#isRunning = true
-    setImmediate(this.#runIteration)
+  private startIterations(): void {
+    this.idleIterations = 0
+    if (this.isRunning) return
+    this.isRunning = true
+    setImmediate(this.runIteration)
   }
 
-  readonly #runIteration = (): void => {
-    if (this.#queue.length > 0) {
-      this.#idleIterations = 0
-      this.#runTasks()
-    } else if (++this.#idleIterations >= this.#maxIdleIterations) {
-      this.#idleIterations = 0
-      if (!this.#onIdle() && !this.#moveTime() && this.#queue.length === 0) {
-        this.#isRunning = false
+  private readonly runIteration = (): void => {
+    if (this.queue.length > 0) {
+      this.idleIterations = 0
+      this.runTasks()
+    } else if (++this.idleIterations >= this.maxIdleIterations) {
+      this.idleIterations = 0
+      if (!this.onIdle() && !this.moveTime() && this.queue.length === 0) {
+        this.isRunning = false
         return
       }
     }
-    setImmediate(this.#runIteration)
+    setImmediate(this.runIteration)
   }
 
-  #runTasks(): void {
-    for (let n = 0; n < tasksPerIteration && this.#queue.length > 0; n++) {
+  private runTasks(): void {
+    for (let n = 0; n < tasksPerIteration && this.queue.length > 0; n++) {
       this.tasks++
-      this.elapsedMillis += this.#taskMillis
-      this.#takeTask()()
-      if (this.#nextDeadline <= this.elapsedMillis) this.#wakeDue()
+      this.elapsedMillis += this.taskMillis
+      this.takeTask()()
+      if (this.nextDeadline <= this.elapsedMillis) this.wakeDue()
     }
   }
 
   /** Swaps the chosen task with the last one, because a random order needs no queue. In order, tasks run in batches. */
-  #takeTask(): () => void {
-    const queue = this.#queue
-    if (this.#prng === undefined) {
-      const task = queue[this.#firstTask++]!
-      if (this.#firstTask === queue.length || this.#firstTask === 1024) {
-        this.#queue = queue.slice(this.#firstTask)
-        this.#firstTask = 0
+  private takeTask(): () => void {
+    const queue = this.queue
+    if (this.prng === undefined) {
+      const task = queue[this.firstTask++]!
+      if (this.firstTask === queue.length || this.firstTask === 1024) {
+        this.queue = queue.slice(this.firstTask)
+        this.firstTask = 0
       }
       return task
     }
-    const i = this.#prng.below(queue.length)
+    const i = this.prng.below(queue.length)
     const task = queue[i]!
     queue[i] = queue[queue.length - 1]!
     queue.pop()
     return task
   }
-  #firstTask = 0
+  private firstTask = 0
 
   /** Jumps to the next deadline and wakes all fibers that are due. Returns false if none sleeps. */
-  #moveTime(): boolean {
-    if (this.#nextDeadline === Number.POSITIVE_INFINITY) return false
-    this.elapsedMillis = Math.max(this.elapsedMillis, this.#nextDeadline)
-    this.#wakeDue()
+  private moveTime(): boolean {
+    if (this.nextDeadline === Number.POSITIVE_INFINITY) return false
+    this.elapsedMillis = Math.max(this.elapsedMillis, this.nextDeadline)
+    this.wakeDue()
     return true
   }
 
-  #wakeDue(): void {
+  private wakeDue(): void {
     const now = this.elapsedMillis
-    const due = this.#sleepers.filter((s) => s.at <= now).sort((a, b) => a.at - b.at || a.order - b.order)
-    for (const sleeper of due) this.#removeSleeper(sleeper)
+    const due = this.sleepers.filter((s) => s.at <= now).sort((a, b) => a.at - b.at || a.order - b.order)
+    for (const sleeper of due) this.removeSleeper(sleeper)
     for (const sleeper of due) sleeper.wake()
   }
 
-  #removeSleeper(sleeper: Sleeper): void {
-    const i = this.#sleepers.indexOf(sleeper)
+  private removeSleeper(sleeper: Sleeper): void {
+    const i = this.sleepers.indexOf(sleeper)
     if (i === -1) return
-    this.#sleepers.splice(i, 1)
-    if (sleeper.at > this.#nextDeadline) return
-    this.#nextDeadline = Number.POSITIVE_INFINITY
-    for (const { at } of this.#sleepers) this.#nextDeadline = Math.min(this.#nextDeadline, at)
+    this.sleepers.splice(i, 1)
+    if (sleeper.at > this.nextDeadline) return
+    this.nextDeadline = Number.POSITIVE_INFINITY
+    for (const { at } of this.sleepers) this.nextDeadline = Math.min(this.nextDeadline, at)
   }
 
-  #makeClock(): Clock.Clock {
+  private makeClock(): Clock.Clock {
     // Whole milliseconds, as `Date.now` gives them. Schemas of times refuse others.
     const millis = () => epochMillis + Math.floor(this.elapsedMillis)
     const nanos = () => BigInt(Math.round((epochMillis + this.elapsedMillis) * 1000)) * 1000n

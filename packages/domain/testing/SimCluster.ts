@@ -185,27 +185,27 @@ class Node {
   cuts = 0
   /** Why the program ended before it was started again. `undefined` if it never failed, or was killed the last time. */
   lastFailure: string | undefined
-  readonly #program: Effect.Effect<unknown, unknown, Store>
-  readonly #backendOf: (name: string) => BackendService
-  readonly #faults: Faults
-  #connection = new Connection()
-  #running: Fiber.Fiber<unknown, unknown> | undefined
+  private readonly program: Effect.Effect<unknown, unknown, Store>
+  private readonly backendOf: (name: string) => BackendService
+  private readonly faults: Faults
+  private connection = new Connection()
+  private running: Fiber.Fiber<unknown, unknown> | undefined
 
   constructor(name: string, program: Options["node"], backendOf: (name: string) => BackendService, faults: Faults) {
-    this.#program = Effect.suspend(() => program(name))
-    this.#backendOf = backendOf
-    this.#faults = faults
+    this.program = Effect.suspend(() => program(name))
+    this.backendOf = backendOf
+    this.faults = faults
   }
 
   /** Runs the program until it has ended by itself. A defect is a bug, so it ends the simulation. */
   get run(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (;;) {
-        const connection = (this.#connection = new Connection())
+        const connection = (this.connection = new Connection())
         const layerOf = (name: string) =>
-          this.#faults.layer(Layer.effect(Backend, withStoreClock(connection.wrap(this.#backendOf(name)))))
+          this.faults.layer(Layer.effect(Backend, withStoreClock(connection.wrap(this.backendOf(name)))))
         // A killed program can't release anything, so nobody waits for its finalizers.
-        const running = (this.#running = yield* Effect.forkDetach(withStores(this.#program, layerOf)))
+        const running = (this.running = yield* Effect.forkDetach(withStores(this.program, layerOf)))
         const exit = yield* Effect.raceFirst(Fiber.await(running), connection.death)
         if (exit !== undefined && Exit.isSuccess(exit)) return
         if (exit !== undefined && Cause.hasDies(exit.cause)) return yield* Effect.die(Cause.squash(exit.cause))
@@ -218,10 +218,10 @@ class Node {
   /** Ends the program at once, as a power failure does. */
   get kill(): Effect.Effect<void> {
     return Effect.suspend(() => {
-      const running = this.#running
-      if (running === undefined || running.pollUnsafe() !== undefined || this.#connection.isDead) return Effect.void
+      const running = this.running
+      if (running === undefined || running.pollUnsafe() !== undefined || this.connection.isDead) return Effect.void
       this.kills++
-      this.#connection.end()
+      this.connection.end()
       return Effect.asVoid(Effect.forkDetach(Fiber.interrupt(running)))
     })
   }
@@ -230,7 +230,7 @@ class Node {
   cut(millis: number): Effect.Effect<void> {
     return Effect.suspend(() => {
       this.cuts++
-      return this.#connection.cut(millis)
+      return this.connection.cut(millis)
     })
   }
 }
@@ -239,26 +239,26 @@ class Node {
 class Connection {
   isDead = false
   /** Closed while the node is partitioned, and for ever once it is dead. */
-  readonly #openLatch = Latch.makeUnsafe(true)
-  readonly #death = Deferred.makeUnsafe<undefined>()
+  private readonly openLatch = Latch.makeUnsafe(true)
+  private readonly died = Deferred.makeUnsafe<undefined>()
 
   get death(): Effect.Effect<undefined> {
-    return Deferred.await(this.#death)
+    return Deferred.await(this.died)
   }
 
   end(): void {
     this.isDead = true
-    this.#openLatch.closeUnsafe()
-    Deferred.doneUnsafe(this.#death, Exit.succeed(undefined))
+    this.openLatch.closeUnsafe()
+    Deferred.doneUnsafe(this.died, Exit.succeed(undefined))
   }
 
   cut(millis: number): Effect.Effect<void> {
-    this.#openLatch.closeUnsafe()
-    return Effect.map(Effect.sleep(millis), () => void (this.isDead || this.#openLatch.openUnsafe()))
+    this.openLatch.closeUnsafe()
+    return Effect.map(Effect.sleep(millis), () => void (this.isDead || this.openLatch.openUnsafe()))
   }
 
   wrap(inner: BackendService): BackendService {
-    const { await: open } = this.#openLatch
+    const { await: open } = this.openLatch
     const whileConnected = <A, E>(call: Effect.Effect<A, E>) => Effect.tap(Effect.andThen(open, call), open)
     return Backend.of({
       capabilities: inner.capabilities,

@@ -37,57 +37,58 @@ export interface MemoryDiskOptions {
 export class MemoryDisk {
   readonly name: string
   readonly limits: LogStorage.StorageLimits
-  #image: Images.Image = Images.emptyImage()
-  #jobs: Array<Job> = []
-  #manual: boolean
-  #maxBytes: number
-  #bytesUsed = 0
-  #failNext: LogStorage.IoFailed | undefined
-  #handle: Handle | undefined
+  private ownImage: Images.Image = Images.emptyImage()
+  private jobs: Array<Job> = []
+  private manual: boolean
+  private maxBytes: number
+  private bytesUsed = 0
+  private nextFailure: LogStorage.IoFailed | undefined
+  private handle: Handle | undefined
 
   constructor(name = "memory", options: MemoryDiskOptions = {}) {
     this.name = name
     this.limits = { ...LogStorage.defaultStorageLimits, ...options.limits }
-    this.#manual = options.sync === "manual"
-    this.#maxBytes = options.maxBytes ?? Infinity
+    this.manual = options.sync === "manual"
+    this.maxBytes = options.maxBytes ?? Infinity
   }
 
   /** Opens the disk. Only one handle may be open at a time. Throws `LogStorageError`. Cost: O(entries). */
   open(): LogStorage.LogStorage {
     const fail = (reason: LogStorage.LogStorageReason) =>
       new LogStorage.LogStorageError({ storage: this.name, operation: "open", reason })
-    if (this.#handle !== undefined) throw fail(new LogStorage.AlreadyOpen({}))
-    if (this.#image.hardStateCorrupted) throw fail(new LogStorage.HardStateCorrupted({ detail: "marked as corrupted" }))
-    this.#handle = new Handle(this, Images.restoredFrom(this.#image))
-    return this.#handle
+    if (this.handle !== undefined) throw fail(new LogStorage.AlreadyOpen({}))
+    if (this.ownImage.hardStateCorrupted)
+      throw fail(new LogStorage.HardStateCorrupted({ detail: "marked as corrupted" }))
+    this.handle = new Handle(this, Images.restoredFrom(this.ownImage))
+    return this.handle
   }
 
   /** Number of calls that wait for `sync`. */
   get pending(): number {
-    return this.#jobs.length
+    return this.jobs.length
   }
 
   /** Bytes of entries and chunks that wait for `sync`. Lets a simulation model the disk's speed. */
   get pendingBytes(): number {
-    return this.#jobs.reduce((sum, job) => sum + job.bytes, 0)
+    return this.jobs.reduce((sum, job) => sum + job.bytes, 0)
   }
 
   /** Makes the oldest `count` calls durable and answers them, in order. Calls added by the responses wait. */
-  sync(count = this.#jobs.length): void {
-    for (let done = 0; done < count && this.#jobs.length > 0; done++) this.#run(this.#jobs.shift()!)
+  sync(count = this.jobs.length): void {
+    for (let done = 0; done < count && this.jobs.length > 0; done++) this.run(this.jobs.shift()!)
   }
 
   /** Makes the next call that reaches the disk fail, which also ends the handle. */
   failNext(kind: LogStorage.IoFailed["kind"], detail = "injected"): void {
-    this.#failNext = new LogStorage.IoFailed({ kind, detail })
+    this.nextFailure = new LogStorage.IoFailed({ kind, detail })
   }
 
   setMaxBytes(maxBytes: number): void {
-    this.#maxBytes = maxBytes
+    this.maxBytes = maxBytes
   }
 
   setManual(manual: boolean): void {
-    this.#manual = manual
+    this.manual = manual
     if (!manual) this.sync()
   }
 
@@ -96,83 +97,83 @@ export class MemoryDisk {
    * are lost. (A real crash can leave any prefix.) Old handles never answer again.
    */
   crash(keep = 0): void {
-    for (const job of this.#jobs.slice(0, keep)) job.access(this.#image)
-    this.#jobs = []
-    this.#handle = undefined
-    this.#failNext = undefined
+    for (const job of this.jobs.slice(0, keep)) job.access(this.ownImage)
+    this.jobs = []
+    this.handle = undefined
+    this.nextFailure = undefined
   }
 
   /** Makes stored entries unreadable. Ignores indexes that are not stored. */
   corruptEntries(from: Index, to: Index = from): void {
-    const { extent } = this.#image
+    const { extent } = this.ownImage
     const corrupted = addRange(extent.corrupted, Math.max(from, extent.first), Math.min(to, extent.last))
-    this.#image.extent = { ...extent, corrupted }
+    this.ownImage.extent = { ...extent, corrupted }
   }
 
   /** Makes the separately stored term of the last entry unreadable, too. */
   corruptTail(): void {
-    this.#image.tail = undefined
+    this.ownImage.tail = undefined
   }
 
   corruptSnapshot(): void {
-    this.#image.snapshotCorrupted = this.#image.snapshot !== undefined
+    this.ownImage.snapshotCorrupted = this.ownImage.snapshot !== undefined
   }
 
   corruptHardState(): void {
-    this.#image.hardStateCorrupted = true
+    this.ownImage.hardStateCorrupted = true
   }
 
   /** Copies the durable contents for `restoreImage`, to simulate an old backup or another node's disk. */
   image(): unknown {
-    return { ...this.#image, entries: this.#image.entries.slice() }
+    return { ...this.ownImage, entries: this.ownImage.entries.slice() }
   }
 
   restoreImage(image: ReturnType<MemoryDisk["image"]>): void {
     const copy = image as Images.Image
     this.crash()
-    this.#image = { ...copy, entries: copy.entries.slice() }
+    this.ownImage = { ...copy, entries: copy.entries.slice() }
   }
 
   /** Replaces the disk by an empty one. */
   wipe(): void {
     this.crash()
-    this.#image = Images.emptyImage()
-    this.#bytesUsed = 0
+    this.ownImage = Images.emptyImage()
+    this.bytesUsed = 0
   }
 
   /** @internal */
   submit(job: Job): void {
-    if (this.#manual) this.#jobs.push(job)
-    else this.#run(job)
+    if (this.manual) this.jobs.push(job)
+    else this.run(job)
   }
 
   /** @internal */
   peek(): Images.Image {
-    return this.#image
+    return this.ownImage
   }
 
   /** @internal */
   release(handle: LogStorage.LogStorage): void {
-    if (this.#handle === handle) this.#handle = undefined
+    if (this.handle === handle) this.handle = undefined
   }
 
   /** @internal */
   owns(handle: LogStorage.LogStorage): boolean {
-    return this.#handle === handle
+    return this.handle === handle
   }
 
-  #run(job: Job): void {
-    let failure: FailureReason | undefined = this.#failNext
-    this.#failNext = undefined
-    const isFull = (): boolean => this.#bytesUsed + job.bytes > this.#maxBytes
+  private run(job: Job): void {
+    let failure: FailureReason | undefined = this.nextFailure
+    this.nextFailure = undefined
+    const isFull = (): boolean => this.bytesUsed + job.bytes > this.maxBytes
     // What was truncated or compacted is only subtracted when the disk seems to be full.
-    if (job.bytes > 0 && isFull()) this.#bytesUsed = Images.storedBytes(this.#image)
+    if (job.bytes > 0 && isFull()) this.bytesUsed = Images.storedBytes(this.ownImage)
     if (failure === undefined && job.bytes > 0 && isFull()) {
-      failure = new LogStorage.IoFailed({ kind: "full", detail: `${this.#maxBytes} bytes are used up` })
+      failure = new LogStorage.IoFailed({ kind: "full", detail: `${this.maxBytes} bytes are used up` })
     }
     if (failure === undefined) {
-      failure = job.access(this.#image)
-      if (failure === undefined) this.#bytesUsed += job.bytes
+      failure = job.access(this.ownImage)
+      if (failure === undefined) this.bytesUsed += job.bytes
     }
     job.answer(failure)
   }
@@ -188,11 +189,11 @@ class Handle implements LogStorage.LogStorage {
   readonly durable = false
   readonly restored: Restored
   readonly limits: LogStorage.StorageLimits
-  readonly #disk: MemoryDisk
-  #ended: LogStorage.Ended | LogStorage.Closed | undefined
+  private readonly disk: MemoryDisk
+  private ended: LogStorage.Ended | LogStorage.Closed | undefined
 
   constructor(disk: MemoryDisk, restored: Restored) {
-    this.#disk = disk
+    this.disk = disk
     this.name = disk.name
     this.limits = disk.limits
     this.restored = restored
@@ -202,7 +203,7 @@ class Handle implements LogStorage.LogStorage {
     const refusal = workRefusal(works, this.limits)
     // A crash may happen between two works of a call, so each waits separately. The first one checks them all.
     let refused = refusal
-    if (refused !== undefined || works.length === 0) return this.#submit("persist", 0, () => refusal, done)
+    if (refused !== undefined || works.length === 0) return this.submit("persist", 0, () => refusal, done)
     for (const [position, work] of works.entries()) {
       const bytes = work.entries.reduce((sum, { data }) => sum + data.length, 0)
       const access: ImageAccess = (image) => {
@@ -211,7 +212,7 @@ class Handle implements LogStorage.LogStorage {
         if (refused === undefined) Images.applyWork(image, work)
         return refused
       }
-      this.#submit("persist", bytes, access, position === works.length - 1 ? done : () => {})
+      this.submit("persist", bytes, access, position === works.length - 1 ? done : () => {})
     }
   }
 
@@ -224,7 +225,7 @@ class Handle implements LogStorage.LogStorage {
       const chunks = offset === 0 ? [data] : [...(stored?.chunks ?? []), data]
       image.staged = { ...image.staged, [stage]: { meta, chunks } }
     }
-    this.#submit("storeChunk", data.length, access, done)
+    this.submit("storeChunk", data.length, access, done)
   }
 
   install(install: Install, done: LogStorage.Done<void>): void {
@@ -242,7 +243,7 @@ class Handle implements LogStorage.LogStorage {
       Images.installStaged(image, "arrived", install.meta)
       Images.dropPrefix(image)
     }
-    this.#submit("install", 0, access, done)
+    this.submit("install", 0, access, done)
   }
 
   adopt(meta: SnapshotMeta, done: LogStorage.Done<void>): void {
@@ -253,7 +254,7 @@ class Handle implements LogStorage.LogStorage {
       image.extent = { ...image.extent, snapshot: meta.index }
       Images.installStaged(image, "made", meta)
     }
-    this.#submit("adopt", 0, access, done)
+    this.submit("adopt", 0, access, done)
   }
 
   readChunk({ index, length, offset }: LogStorage.ChunkRequest, done: LogStorage.Done<Uint8Array | undefined>): void {
@@ -262,7 +263,7 @@ class Handle implements LogStorage.LogStorage {
       if (snapshot === undefined || snapshot.meta.index !== index || snapshotCorrupted) return
       data = sliceChunks(snapshot.chunks, offset, offset + length)
     }
-    this.#submit("readChunk", 0, access, (result) => done(Result.map(result, () => data)))
+    this.submit("readChunk", 0, access, (result) => done(Result.map(result, () => data)))
   }
 
   readEntries({ from, to }: IndexRange, done: LogStorage.Done<LogStorage.EntriesRead>): void {
@@ -276,21 +277,26 @@ class Handle implements LogStorage.LogStorage {
       })
       read = { entries: low <= high ? Images.readableEntries(image, low, high) : [], corrupted }
     }
-    this.#submit("readEntries", 0, access, (result) => done(Result.map(result, () => read)))
+    this.submit("readEntries", 0, access, (result) => done(Result.map(result, () => read)))
   }
 
   close(done: LogStorage.Done<void>): void {
-    this.#submit("close", 0, () => this.#disk.release(this), done)
-    this.#ended ??= new LogStorage.Closed({})
+    this.submit("close", 0, () => this.disk.release(this), done)
+    this.ended ??= new LogStorage.Closed({})
   }
 
-  #submit(operation: LogStorage.Operation, bytes: number, access: ImageAccess, done: LogStorage.Done<void>): void {
-    const endedBefore = this.#ended
+  private submit(
+    operation: LogStorage.Operation,
+    bytes: number,
+    access: ImageAccess,
+    done: LogStorage.Done<void>
+  ): void {
+    const endedBefore = this.ended
     const job: Job = {
       operation,
       bytes: endedBefore === undefined ? bytes : 0,
       access: (image) =>
-        endedBefore ?? (this.#ended instanceof LogStorage.Ended ? this.#ended : (access(image) ?? undefined)),
+        endedBefore ?? (this.ended instanceof LogStorage.Ended ? this.ended : (access(image) ?? undefined)),
       answer: (reason) => {
         if (reason === undefined) return done(LogStorage.succeeded)
         const error = new LogStorage.LogStorageError({
@@ -298,12 +304,12 @@ class Handle implements LogStorage.LogStorage {
           operation,
           reason: LogStorage.reasonOf(reason)
         })
-        if (reason._tag === "IoFailed") this.#ended = new LogStorage.Ended({ because: error.message })
+        if (reason._tag === "IoFailed") this.ended = new LogStorage.Ended({ because: error.message })
         done(Result.fail(error))
       }
     }
     // A handle from before a crash reaches nothing and gets no responses.
-    if (this.#disk.owns(this) || this.#ended !== undefined) this.#disk.submit(job)
+    if (this.disk.owns(this) || this.ended !== undefined) this.disk.submit(job)
   }
 }
 

@@ -89,67 +89,67 @@ class Handle implements LogStorage.LogStorage {
   readonly durable = true
   restored: Restored
   readonly limits: LogStorage.StorageLimits
-  readonly #send: LogThread["submit"]
-  #ended: LogStorage.Ended | LogStorage.Closed | undefined
+  private readonly send: LogThread["submit"]
+  private ended: LogStorage.Ended | LogStorage.Closed | undefined
 
   constructor(name: string, limits: LogStorage.StorageLimits, thread: LogThread) {
     this.name = name
     this.limits = limits
     this.restored = thread.restored
-    this.#send = thread.submit
+    this.send = thread.submit
   }
 
   persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
     if (this.restored.entries.length > 0) this.restored = { ...this.restored, entries: [] }
     const refusal = workRefusal(works, this.limits)
-    this.#submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
+    this.submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
   }
 
   storeChunk(stage: LogStorage.Stage, chunk: ArrivedChunk, done: LogStorage.Done<void>): void {
     const refusal = chunkTooLarge(chunk.data, this.limits)
-    this.#submit<void>("storeChunk", refusal, () => encodeChunk(stage, chunk), done)
+    this.submit<void>("storeChunk", refusal, () => encodeChunk(stage, chunk), done)
   }
 
   install(install: Install, done: LogStorage.Done<void>): void {
-    this.#submit<void>("install", undefined, () => ({ op: "install", install }), done)
+    this.submit<void>("install", undefined, () => ({ op: "install", install }), done)
   }
 
   adopt(meta: SnapshotMeta, done: LogStorage.Done<void>): void {
-    this.#submit<void>("adopt", undefined, () => ({ op: "adopt", meta }), done)
+    this.submit<void>("adopt", undefined, () => ({ op: "adopt", meta }), done)
   }
 
   readChunk(request: LogStorage.ChunkRequest, done: LogStorage.Done<Uint8Array | undefined>): void {
-    this.#submit("readChunk", undefined, () => ({ op: "readChunk", request }), done)
+    this.submit("readChunk", undefined, () => ({ op: "readChunk", request }), done)
   }
 
   readEntries(range: IndexRange, done: LogStorage.Done<LogStorage.EntriesRead>): void {
-    this.#submit("readEntries", undefined, () => ({ op: "readEntries", range }), done)
+    this.submit("readEntries", undefined, () => ({ op: "readEntries", range }), done)
   }
 
   close(done: LogStorage.Done<void>): void {
-    this.#submit<void>("close", undefined, () => ({ op: "close" }), done)
-    this.#ended ??= new LogStorage.Closed({})
+    this.submit<void>("close", undefined, () => ({ op: "close" }), done)
+    this.ended ??= new LogStorage.Closed({})
   }
 
   /**
    * Sends every call to the thread of the log, even one that is already refused, so that callbacks keep their order.
    */
-  #submit<A extends CommandResult | void>(
+  private submit<A extends CommandResult | void>(
     operation: LogStorage.Operation,
     refusal: FailureReason | undefined,
     command: () => Command,
     done: LogStorage.Done<A>
   ): void {
-    const knownFailure = this.#ended ?? refusal
+    const knownFailure = this.ended ?? refusal
     const submitted: Command = knownFailure === undefined ? command() : { op: "persist", works: [] }
-    if (this.#ended !== undefined) return done(Result.fail(errorOf(this.name, operation, this.#ended)))
-    this.#send(submitted, (failure, value) => {
-      const reason = knownFailure ?? (this.#ended instanceof LogStorage.Ended ? this.#ended : failure)
+    if (this.ended !== undefined) return done(Result.fail(errorOf(this.name, operation, this.ended)))
+    this.send(submitted, (failure, value) => {
+      const reason = knownFailure ?? (this.ended instanceof LogStorage.Ended ? this.ended : failure)
       // The engine returns a fixed type of value for each operation.
       if (reason === undefined) return done(Result.succeed(value as A))
       const error = errorOf(this.name, operation, reason)
       if (LogStorage.isFinal(error) && reason._tag !== "Ended")
-        this.#ended = new LogStorage.Ended({ because: error.message })
+        this.ended = new LogStorage.Ended({ because: error.message })
       done(Result.fail(error))
     })
   }

@@ -53,33 +53,33 @@ const dueIn = ({ tickets, tuples }: Version): ReadonlyMap<Key, Key> => {
 const entryOf = ({ key, record }: FoundTicket): Entry => ({ key, cell: { value: toValue(record), version: 0 } })
 
 class Process {
-  readonly takes = new WaitingTakes<Tuple>(new Templates({}), (nonce, { tupleKey }) => this.#onOffer(nonce, tupleKey))
+  readonly takes = new WaitingTakes<Tuple>(new Templates({}), (nonce, { tupleKey }) => this.onOffer(nonce, tupleKey))
   /** Replies that are on their way, and commits of offers. */
   readonly pending: Array<() => void> = []
   /** Keys of the tickets of its takes, by nonce. */
   readonly waiting = new Map<string, Key>()
   position = 0
-  readonly #store: Array<Version>
-  #isLooking = false
+  private readonly store: Array<Version>
+  private isLooking = false
   /** The version that the next offers are based on, if that is not `position`. */
-  #lookedAt: number | undefined
+  private lookedAt: number | undefined
 
   constructor(store: Array<Version>) {
-    this.#store = store
+    this.store = store
   }
 
   wait(fields: ReadonlyArray<unknown>): void {
-    const [now, stamp] = [this.#store.at(-1)!, stampBytes(this.#store.length, 0)]
+    const [now, stamp] = [this.store.at(-1)!, stampBytes(this.store.length, 0)]
     const ticket = { stamp, key: `w${stamp}`, template: compile(fields, {}), record: makeRecord("s", stamp, fields) }
     this.takes.add(stamp, ticket.template)
     this.waiting.set(stamp, ticket.key)
-    this.#store.push({ ...now, tickets: [...now.tickets, ticket] })
+    this.store.push({ ...now, tickets: [...now.tickets, ticket] })
     this.pending.push(() => this.waiting.has(stamp) && this.takes.wait(stamp, ticket.key))
   }
 
   end(nonce: string, tupleKey?: Key): void {
-    const { tickets, tuples } = this.#store.at(-1)!
-    this.#store.push({
+    const { tickets, tuples } = this.store.at(-1)!
+    this.store.push({
       tickets: tickets.filter(({ record }) => record.nonce !== nonce),
       tuples: tuples.filter(({ key }) => key !== tupleKey)
     })
@@ -88,7 +88,7 @@ class Process {
   }
 
   hear(): boolean {
-    const [before, after] = [this.#store[this.position]!, this.#store[this.position + 1]]
+    const [before, after] = [this.store[this.position]!, this.store[this.position + 1]]
     if (after === undefined) return false
     this.position++
     const only = <A>(these: ReadonlyArray<A>, others: ReadonlyArray<A>) => these.filter((a) => !others.includes(a))
@@ -108,15 +108,15 @@ class Process {
 
   skipGap(): void {
     situations.note("gap")
-    this.position = this.#store.length - 1
-    this.takes.follow(this.#store[this.position]!.tickets.map(entryOf))
+    this.position = this.store.length - 1
+    this.takes.follow(this.store[this.position]!.tickets.map(entryOf))
   }
 
   look(): boolean {
-    if (this.#isLooking || !this.takes.isLookDue) return false
-    this.#isLooking = true
-    const [look, version] = [this.takes.beginLook(2), this.#store.length - 1]
-    const { tickets, tuples } = this.#store[version]!
+    if (this.isLooking || !this.takes.isLookDue) return false
+    this.isLooking = true
+    const [look, version] = [this.takes.beginLook(2), this.store.length - 1]
+    const { tickets, tuples } = this.store[version]!
     const pairs = plan<FoundTicket, Found<Tuple>>(
       {
         fits: ({ template }) => tuples.filter(({ tuple }) => doesMatch(template, tuple)),
@@ -125,19 +125,19 @@ class Process {
       tickets.filter(({ key }) => look.has(key))
     ).map((pair) => ({ ...pair, offer: { tupleKey: pair.tuple.key, tupleCell: undefined, ticketCell: undefined } }))
     this.pending.push(() => {
-      this.#lookedAt = version
+      this.lookedAt = version
       this.takes.endLook(look, pairs)
-      ;[this.#lookedAt, this.#isLooking] = [undefined, false]
+      ;[this.lookedAt, this.isLooking] = [undefined, false]
       this.takes.decide()
     })
     return true
   }
 
-  #onOffer(nonce: string, tupleKey: Key): void {
+  private onOffer(nonce: string, tupleKey: Key): void {
     const ticketKey = this.waiting.get(nonce)!
-    const isThere = () => this.#store.at(-1)!.tuples.some(({ key }) => key === tupleKey)
-    const basis = this.#store[this.#lookedAt ?? this.position]!
-    situations.note(this.#lookedAt === undefined ? "offer by the feed" : "offer by a look")
+    const isThere = () => this.store.at(-1)!.tuples.some(({ key }) => key === tupleKey)
+    const basis = this.store[this.lookedAt ?? this.position]!
+    situations.note(this.lookedAt === undefined ? "offer by the feed" : "offer by a look")
     situations.note("offer behind a ticket", [...dueIn(basis).keys()].indexOf(ticketKey) > 0)
     // The offer of a tuple that has gone does no harm.
     if (isThere()) expect(dueIn(basis).get(ticketKey)).toBe(tupleKey)

@@ -17,12 +17,12 @@ class FarStore implements ChangeReader.ChangeSource {
   readonly commits: Array<CommitRecord> = []
   /** What is on its way: a call, its response, or a notification. */
   readonly travelling: Array<() => void> = []
-  readonly #listeners = new Set<{ readonly channel: string; readonly wake: () => void }>()
+  private readonly listeners = new Set<{ readonly channel: string; readonly wake: () => void }>()
 
   commit(key: string): void {
     const version = this.commits.length + 1
     this.commits.push({ _tag: "Commit", version, id: { client: "", sequence: 0 }, atMillis: 0, changes: [{ key }] })
-    for (const { channel, wake } of this.#listeners) if (channelsOf(key).includes(channel)) this.travelling.push(wake)
+    for (const { channel, wake } of this.listeners) if (channelsOf(key).includes(channel)) this.travelling.push(wake)
   }
 
   readonly readLog: ChangeReader.ChangeSource["readLog"] = (from, interests) =>
@@ -41,8 +41,8 @@ class FarStore implements ChangeReader.ChangeSource {
     Effect.succeed(({ channel }) => {
       const listener = { channel, wake }
       return Effect.andThen(
-        Effect.addFinalizer(() => Effect.sync(() => this.#listeners.delete(listener))),
-        Effect.sync(() => void this.#listeners.add(listener))
+        Effect.addFinalizer(() => Effect.sync(() => this.listeners.delete(listener))),
+        Effect.sync(() => void this.listeners.add(listener))
       )
     })
 

@@ -18,27 +18,27 @@ export interface FaultTime {
 
 export class Timeline {
   readonly faults: Array<FaultTime> = []
-  readonly #start = performance.now()
-  readonly #seconds: Array<{ readonly millis: Array<number>; failures: number }> = []
+  private readonly start = performance.now()
+  private readonly ownSeconds: Array<{ readonly millis: Array<number>; failures: number }> = []
 
   /** Records an operation that has just ended. */
   operation(millis: number, isDone: boolean): void {
-    const second = Math.floor((performance.now() - this.#start) / 1000)
-    while (this.#seconds.length <= second) this.#seconds.push({ millis: [], failures: 0 })
-    const at = this.#seconds[second]!
+    const second = Math.floor((performance.now() - this.start) / 1000)
+    while (this.ownSeconds.length <= second) this.ownSeconds.push({ millis: [], failures: 0 })
+    const at = this.ownSeconds[second]!
     if (isDone) at.millis.push(millis)
     else at.failures++
   }
 
   /** Runs a fault and records how long it lasted. */
   async fault(kind: string, run: () => Promise<void>): Promise<void> {
-    const fromMillis = performance.now() - this.#start
+    const fromMillis = performance.now() - this.start
     await run()
-    this.faults.push({ kind, fromMillis, toMillis: performance.now() - this.#start })
+    this.faults.push({ kind, fromMillis, toMillis: performance.now() - this.start })
   }
 
   get seconds(): ReadonlyArray<Second> {
-    return this.#seconds.map(({ failures, millis }) => {
+    return this.ownSeconds.map(({ failures, millis }) => {
       const sorted = millis.toSorted((a, b) => a - b)
       const at = (share: number) => Math.round((sorted[Math.floor(share * sorted.length)] ?? 0) * 10) / 10
       return { operations: sorted.length, failures, medianMillis: at(0.5), p99Millis: at(0.99) }

@@ -33,7 +33,7 @@ const overloadFactor = 3
 const maxPeriodFactor = 1.25
 
 /**
- * A period without growth reduces `#grown` by only this fraction of its length. Work may arrive in waves, and the gap
+ * A period without growth reduces `grown` by only this fraction of its length. Work may arrive in waves, and the gap
  * between two waves must not hide an overload.
  */
 const recovery = 0.25
@@ -46,20 +46,20 @@ const growth = 1.25
 
 export class Backlog {
   readonly maxQueueMillis: number
-  #periodStart = Number.NaN
-  #arrived = 0
-  #ended = 0
+  private periodStart = Number.NaN
+  private arrived = 0
+  private ended = 0
   /** Work that has ended in the last period, for each millisecond. */
-  #rate = 0
+  private rate = 0
   /** How long the queue has grown, in units of `maxQueueMillis`. */
-  #grown = 0
-  #lastMillis = 0
+  private grown = 0
+  private lastMillis = 0
   /**
    * The errors of `tooLate`, by what was refused. They are reused, because making an error costs as much as a call, and
    * under overload most calls may be refused.
    */
-  readonly #errors = new Map<string, StoreError>()
-  #unloadedMillis: number | undefined
+  private readonly errors = new Map<string, StoreError>()
+  private unloadedMillis: number | undefined
   /**
    * The length of the longest period since the queue was last short. After an outage it is about as long as the outage,
    * and waiting work gets that much extra time.
@@ -72,19 +72,19 @@ export class Backlog {
 
   /** How long work may wait at present. */
   get maxWaitMillis(): number {
-    return this.#grown >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
+    return this.grown >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
   }
 
   /** How long work should take once it has left the queue: half of `maxQueueMillis` longer than without any load. */
   get targetMillis(): number {
-    return this.maxQueueMillis / 2 + (this.#unloadedMillis ?? 0)
+    return this.maxQueueMillis / 2 + (this.unloadedMillis ?? 0)
   }
 
   /** How much work has ended within the last `targetMillis`, roughly. */
   get recentlyEnded(): number {
     const { targetMillis } = this
     // The unfinished period counts, too. Otherwise a burst would be held at the old rate until the period ends.
-    return Math.max(this.#rate * targetMillis, this.#ended * Math.min(1, targetMillis / this.#lastMillis))
+    return Math.max(this.rate * targetMillis, this.ended * Math.min(1, targetMillis / this.lastMillis))
   }
 
   /**
@@ -92,46 +92,46 @@ export class Backlog {
    * processes may have loaded the store all along, so the estimate is at most `maxQueueMillis`.
    */
   took(millis: number): void {
-    this.#lastMillis = millis
-    this.#unloadedMillis = Math.min(this.#unloadedMillis ?? this.maxQueueMillis, millis)
+    this.lastMillis = millis
+    this.unloadedMillis = Math.min(this.unloadedMillis ?? this.maxQueueMillis, millis)
   }
 
   arrive(count: number): void {
-    this.#arrived += count
+    this.arrived += count
   }
 
   /** Records that work has ended. `oldestSince`: when the oldest work that still waits has arrived. */
   end(count: number, now: number, oldestSince = now): void {
-    if (Number.isNaN(this.#periodStart)) this.#periodStart = Math.min(now, oldestSince)
-    const elapsed = now - this.#periodStart
-    if (elapsed >= this.maxQueueMillis * periodFactor) this.#endPeriod(elapsed, now - oldestSince)
+    if (Number.isNaN(this.periodStart)) this.periodStart = Math.min(now, oldestSince)
+    const elapsed = now - this.periodStart
+    if (elapsed >= this.maxQueueMillis * periodFactor) this.endPeriod(elapsed, now - oldestSince)
     // The ended work is counted in the new period. Its callers will send their next work in that period, which would
     // otherwise look like growth.
-    this.#ended += count
+    this.ended += count
   }
 
-  #endPeriod(elapsed: number, oldestMillis: number): void {
+  private endPeriod(elapsed: number, oldestMillis: number): void {
     const length = elapsed / this.maxQueueMillis
     const isLong = oldestMillis >= (this.maxQueueMillis * periodFactor) / 2
-    this.#grown =
-      isLong && this.#arrived > this.#ended * growth
-        ? Math.min(overloadFactor + 1, this.#grown + Math.min(length, maxPeriodFactor))
-        : Math.max(0, this.#grown - recovery * length)
+    this.grown =
+      isLong && this.arrived > this.ended * growth
+        ? Math.min(overloadFactor + 1, this.grown + Math.min(length, maxPeriodFactor))
+        : Math.max(0, this.grown - recovery * length)
     this.stallMillis = isLong ? Math.max(this.stallMillis, elapsed) : 0
-    this.#rate = this.#ended / elapsed
-    this.#periodStart += elapsed
-    this.#arrived = this.#ended = 0
+    this.rate = this.ended / elapsed
+    this.periodStart += elapsed
+    this.arrived = this.ended = 0
   }
 
   /** Returns the error of work that has waited too long. `what` begins its message. */
   tooLate(what: string): StoreError {
-    const known = this.#errors.get(what)
+    const known = this.errors.get(what)
     if (known !== undefined) return known
     const error = overloaded(
       `${what} has waited too long, because the store gets more work than it can do (maxQueueMillis is ${this.maxQueueMillis}). Nothing was changed. Retry later with a backoff, or send less`,
       { limit: "maxQueueMillis", max: this.maxQueueMillis }
     )
-    this.#errors.set(what, error)
+    this.errors.set(what, error)
     return error
   }
 }

@@ -25,16 +25,16 @@ export class BatchThrottle {
   readonly backlog: Backlog
   /** Requests that the next batch may have. */
   maxBatchLength = firstBatchLength
-  readonly #clock: Clock
+  private readonly clock: Clock
 
   constructor(maxQueueMillis: number, clock: Clock) {
     this.backlog = new Backlog(maxQueueMillis)
-    this.#clock = clock
+    this.clock = clock
   }
 
   /** The monotonic time in milliseconds. */
   now(): number {
-    return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
+    return Number(this.clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
   /**

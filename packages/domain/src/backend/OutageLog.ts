@@ -46,93 +46,93 @@ export class OutageLog {
   probe: Options["probe"]
   /** Whether the last probe has failed or is late, and the store has not answered since. */
   isDown = false
-  readonly #fork: Options["fork"]
-  #state: State = "calm"
-  #hasFailedInRound = false
+  private readonly fork: Options["fork"]
+  private state: State = "calm"
+  private hasFailedInRound = false
   /** Probes in a row that were answered in time. */
-  #answered = 0
+  private answered = 0
   /** The message of the last failure. */
-  #why = ""
+  private why = ""
 
   constructor(options: Options) {
     this.label = options.label
     this.probe = options.probe
-    this.#fork = options.fork
+    this.fork = options.fork
   }
 
   /** The store may be away. That is logged if it does not answer a probe. */
   suspect(why: string): void {
-    if (this.#state !== "calm") return
-    this.#state = "suspect"
-    this.#why = why
-    this.#answered = 0
-    this.#fork(this.#watch())
+    if (this.state !== "calm") return
+    this.state = "suspect"
+    this.why = why
+    this.answered = 0
+    this.fork(this.watch())
   }
 
   /** A call is sent again, and its caller still waits. That is also logged if it goes on for `steadyRounds`. */
   attemptFailed(why: string): void {
-    this.#hasFailedInRound = this.#state !== "calm"
-    this.#why = why
+    this.hasFailedInRound = this.state !== "calm"
+    this.why = why
     this.suspect(why)
   }
 
   /** A call has failed. That is logged at once. */
   callFailed(why: string): void {
     this.attemptFailed(why)
-    if (this.#state !== "suspect") return
-    this.#state = "failing"
-    this.#fork(this.#warning())
+    if (this.state !== "suspect") return
+    this.state = "failing"
+    this.fork(this.warning())
   }
 
-  #warning(): Effect.Effect<void> {
+  private warning(): Effect.Effect<void> {
     return Effect.logWarning(
-      `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.#why}`
+      `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.why}`
     )
   }
 
-  #watch(): Effect.Effect<void> {
+  private watch(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (;;) {
         yield* Effect.sleep(roundMillis)
         const error = yield* Effect.raceFirst(
           Effect.match(this.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
-          this.#noteLateProbe()
+          this.noteLateProbe()
         )
         this.isDown = false
         // An answer from another store ends no outage.
         if (hasCode(error, "OtherStore")) continue
-        if (isOutage(error)) yield* this.#moveTo("down")
-        else if (!this.#hasFailedInRound) return yield* this.#moveTo("calm")
-        else if (++this.#answered === steadyRounds) yield* this.#moveTo("partial")
-        this.#hasFailedInRound = false
+        if (isOutage(error)) yield* this.moveTo("down")
+        else if (!this.hasFailedInRound) return yield* this.moveTo("calm")
+        else if (++this.answered === steadyRounds) yield* this.moveTo("partial")
+        this.hasFailedInRound = false
       }
     })
   }
 
   /** The probe goes on, because its link may only be slow. */
-  #noteLateProbe(): Effect.Effect<never> {
+  private noteLateProbe(): Effect.Effect<never> {
     return Effect.gen({ self: this }, function* () {
       for (let step = 0; step < stepsPerRound; step++) yield* Effect.sleep(roundMillis / stepsPerRound)
-      yield* this.#moveTo("down")
+      yield* this.moveTo("down")
       return yield* Effect.never
     })
   }
 
   /** Changes the state, and returns what to log. */
-  #moveTo(next: "calm" | "down" | "partial"): Effect.Effect<void> {
-    const last = this.#state
-    this.#state = next
+  private moveTo(next: "calm" | "down" | "partial"): Effect.Effect<void> {
+    const last = this.state
+    this.state = next
     const recovery = `Calls to ${this.label} succeed again.`
     switch (next) {
       case "calm":
         return last === "suspect" ? Effect.void : Effect.logInfo(recovery)
       case "down":
         this.isDown = true
-        this.#answered = 0
-        return last === "suspect" || last === "partial" ? this.#warning() : Effect.void
+        this.answered = 0
+        return last === "suspect" || last === "partial" ? this.warning() : Effect.void
       case "partial":
-        if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.#why}`)
-        return last === "suspect" ? this.#warning() : Effect.void
+        if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.why}`)
+        return last === "suspect" ? this.warning() : Effect.void
     }
   }
 }

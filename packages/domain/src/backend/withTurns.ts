@@ -31,85 +31,85 @@ interface Waiter {
 }
 
 class TurnGranter {
-  readonly #store: Store
-  readonly #fork: Fork
-  readonly #queue = new TurnQueue<Waiter>()
+  private readonly store: Store
+  private readonly fork: Fork
+  private readonly queue = new TurnQueue<Waiter>()
   /** How many turns each user holds or waits for. A caller names its clients, so their number is no bound. */
-  readonly #counts = new Map<string | undefined, number>()
+  private readonly counts = new Map<string | undefined, number>()
 
   constructor(store: Store, fork: Fork) {
-    this.#store = store
-    this.#fork = fork
+    this.store = store
+    this.fork = fork
   }
 
   readonly read = (request: ReadRequest): Effect.Effect<ReadReply, StoreError> => {
     const { turn } = request
-    if (turn === undefined) return this.#store.read(request)
-    return Effect.flatMap(this.#take(turn), (hasTurn) =>
-      Effect.map(this.#store.read({ keys: request.keys, ranges: request.ranges }), (reply) => ({ ...reply, hasTurn }))
+    if (turn === undefined) return this.store.read(request)
+    return Effect.flatMap(this.take(turn), (hasTurn) =>
+      Effect.map(this.store.read({ keys: request.keys, ranges: request.ranges }), (reply) => ({ ...reply, hasTurn }))
     )
   }
 
   readonly commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> => {
     const use = turnUseOf(requests)
-    if (use === undefined) return this.#store.commit(requests)
+    if (use === undefined) return this.store.commit(requests)
     return Effect.suspend(() => {
-      const taken = this.#queue.size === 0 ? [] : requests.map((request) => this.#queue.takenKeyOf(request))
+      const taken = this.queue.size === 0 ? [] : requests.map((request) => this.queue.takenKeyOf(request))
       // A request that writes a key of another client's turn must be rejected. But it may be a copy of a request that
       // has taken effect already. So it goes to the store as a *seal*, which rejects its id unless an earlier copy has
       // taken effect. Requests that depend on a rejected one have no effect either.
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
-      const ending = use.endedSlots.flatMap((slot) => this.#queue.waiterOf(use.client, slot) ?? [])
-      const replies = Effect.map(this.#store.commit(sent), (all) =>
+      const ending = use.endedSlots.flatMap((slot) => this.queue.waiterOf(use.client, slot) ?? [])
+      const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
           taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
         )
       )
-      return ending.reduce((rest, waiter) => Effect.ensuring(rest, this.#ending(waiter)), replies)
+      return ending.reduce((rest, waiter) => Effect.ensuring(rest, this.ending(waiter)), replies)
     })
   }
 
-  #take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
+  private take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
-      const earlier = this.#queue.waiterOf(client, slot)
-      if (earlier !== undefined) this.#end(earlier)
-      if (keys.length === 0 || this.#counts.get(user) === maxUserTurns) return Effect.succeed(false)
+      const earlier = this.queue.waiterOf(client, slot)
+      if (earlier !== undefined) this.end(earlier)
+      if (keys.length === 0 || this.counts.get(user) === maxUserTurns) return Effect.succeed(false)
       const waiter: Waiter = { client, slot, user, answer: Deferred.makeUnsafe(), timer: undefined }
-      this.#count(waiter, 1)
-      if (this.#queue.join(client, keys, waiter, slot)) this.#begin([waiter])
-      else this.#endAfter(waiter, maxTurnWaitMillis)
-      return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.#ending(waiter))
+      this.count(waiter, 1)
+      if (this.queue.join(client, keys, waiter, slot)) this.begin([waiter])
+      else this.endAfter(waiter, maxTurnWaitMillis)
+      return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.ending(waiter))
     })
   }
 
-  #count({ user }: Waiter, change: 1 | -1): void {
-    const count = (this.#counts.get(user) ?? 0) + change
-    if (count === 0) this.#counts.delete(user)
-    else this.#counts.set(user, count)
+  private count({ user }: Waiter, change: 1 | -1): void {
+    const count = (this.counts.get(user) ?? 0) + change
+    if (count === 0) this.counts.delete(user)
+    else this.counts.set(user, count)
   }
 
-  #begin(begun: ReadonlyArray<Waiter>): void {
-    for (const waiter of begun) this.#endAfter(waiter, turnLeaseMillis)
+  private begin(begun: ReadonlyArray<Waiter>): void {
+    for (const waiter of begun) this.endAfter(waiter, turnLeaseMillis)
     for (const { answer } of begun) Deferred.doneUnsafe(answer, Effect.succeed(true))
   }
 
-  #endAfter(waiter: Waiter, millis: number): void {
+  private endAfter(waiter: Waiter, millis: number): void {
     waiter.timer?.interruptUnsafe()
-    waiter.timer = this.#fork(Effect.delay(this.#ending(waiter), millis))
+    waiter.timer = this.fork(Effect.delay(this.ending(waiter), millis))
   }
 
-  #ending(waiter: Waiter): Effect.Effect<void> {
-    return Effect.sync(() => this.#end(waiter))
+  private ending(waiter: Waiter): Effect.Effect<void> {
+    return Effect.sync(() => this.end(waiter))
   }
 
-  #end(waiter: Waiter): void {
-    if (this.#queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
-    const begun = this.#queue.leave(waiter.client, waiter.slot)
-    this.#count(waiter, -1)
+  private end(waiter: Waiter): void {
+    if (this.queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
+    const begun = this.queue.leave(waiter.client, waiter.slot)
+    this.count(waiter, -1)
     waiter.timer?.interruptUnsafe()
-    this.#begin(begun)
+    this.begin(begun)
     Deferred.doneUnsafe(waiter.answer, Effect.succeed(false))
   }
 }

@@ -20,64 +20,64 @@ export interface Alarm<A> {
 }
 
 export class Alarms<A> {
-  readonly #engine: StoreClient
-  readonly #clock: Clock.Clock
-  readonly #onTime: (item: A, nowMillis: number) => void
-  readonly #byTime = new OrderedKeys<Alarm<A>>()
-  readonly #firstChanged = Latch.makeUnsafe()
-  #count = 0
-  #isRunning = false
+  private readonly engine: StoreClient
+  private readonly clock: Clock.Clock
+  private readonly onTime: (item: A, nowMillis: number) => void
+  private readonly byTime = new OrderedKeys<Alarm<A>>()
+  private readonly firstChanged = Latch.makeUnsafe()
+  private count = 0
+  private isRunning = false
 
   constructor(engine: StoreClient, clock: Clock.Clock, onTime: (item: A, nowMillis: number) => void) {
-    this.#engine = engine
-    this.#clock = clock
-    this.#onTime = onTime
+    this.engine = engine
+    this.clock = clock
+    this.onTime = onTime
   }
 
   set(item: A, atMillis: number): Alarm<A> {
-    const alarm = { key: encodePart(atMillis) + encodePart(this.#count++), atMillis, item }
-    this.#byTime.insert(alarm.key, alarm)
-    if (this.#first() === alarm) this.#wake()
-    if (!this.#isRunning) {
-      this.#isRunning = true
-      this.fork(this.#run())
+    const alarm = { key: encodePart(atMillis) + encodePart(this.count++), atMillis, item }
+    this.byTime.insert(alarm.key, alarm)
+    if (this.first() === alarm) this.wake()
+    if (!this.isRunning) {
+      this.isRunning = true
+      this.fork(this.run())
     }
     return alarm
   }
 
   cancel(alarm: Alarm<A>): void {
-    const wasFirst = this.#first() === alarm
-    this.#byTime.remove(alarm.key)
-    if (wasFirst) this.#wake()
+    const wasFirst = this.first() === alarm
+    this.byTime.remove(alarm.key)
+    if (wasFirst) this.wake()
   }
 
   /** Runs work in the background, by the clock of these alarms. */
   fork(work: Effect.Effect<void>): void {
-    this.#engine.fork(Effect.provideService(inBackground(work), Clock.Clock, this.#clock))
+    this.engine.fork(Effect.provideService(inBackground(work), Clock.Clock, this.clock))
   }
 
   /** The caller may be in the middle of an operation, so the timer's fiber goes on only afterwards. */
-  #wake(): void {
-    if (this.#isRunning) this.#engine.fork(this.#firstChanged.open)
+  private wake(): void {
+    if (this.isRunning) this.engine.fork(this.firstChanged.open)
   }
 
-  #first(): Alarm<A> | undefined {
-    return this.#byTime.first("", "\xff")
+  private first(): Alarm<A> | undefined {
+    return this.byTime.first("", "\xff")
   }
 
-  #run(): Effect.Effect<void> {
+  private run(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      const { backend } = this.#engine
-      for (let first = this.#first(); first !== undefined; first = this.#first()) {
-        this.#firstChanged.closeUnsafe()
-        yield* Effect.raceFirst(sleepUntil(backend, first.atMillis), this.#firstChanged.await)
+      const { backend } = this.engine
+      for (let first = this.first(); first !== undefined; first = this.first()) {
+        this.firstChanged.closeUnsafe()
+        yield* Effect.raceFirst(sleepUntil(backend, first.atMillis), this.firstChanged.await)
         const now = yield* storeNow(backend)
-        for (let due = this.#first(); due !== undefined && due.atMillis <= now; due = this.#first()) {
-          this.#byTime.remove(due.key)
-          this.#onTime(due.item, now)
+        for (let due = this.first(); due !== undefined && due.atMillis <= now; due = this.first()) {
+          this.byTime.remove(due.key)
+          this.onTime(due.item, now)
         }
       }
-      this.#isRunning = false
+      this.isRunning = false
     })
   }
 }

@@ -79,19 +79,19 @@ interface Entry {
 export class DueWork {
   /** Runs last when the store closes, and has its own time limit. The watch of the sessions sets it. */
   lastStep: Effect.Effect<void> = Effect.void
-  readonly #engine: StoreClient
-  readonly #entries = new Map<Key, Entry>()
+  private readonly engine: StoreClient
+  private readonly entries = new Map<Key, Entry>()
   /** Only tests use a store with several clocks. */
-  readonly #alarms = new WeakMap<Clock.Clock, Alarms<Entry>>()
-  #ownWrites = 0
+  private readonly alarms = new WeakMap<Clock.Clock, Alarms<Entry>>()
+  private ownWrites = 0
 
   constructor(engine: StoreClient) {
-    this.#engine = engine
+    this.engine = engine
   }
 
   /** The number of chores that this process knows. */
   get size(): number {
-    return this.#entries.size
+    return this.entries.size
   }
 
   /**
@@ -99,30 +99,30 @@ export class DueWork {
    * that is new to this process also runs at once.
    */
   schedule(chore: Chore, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
-    const entry = this.#entries.get(chore.key) ?? this.#add(chore, clock)
+    const entry = this.entries.get(chore.key) ?? this.add(chore, clock)
     const regainsHandle = entry.chore.withoutHandle === undefined && chore.withoutHandle !== undefined
     entry.chore = chore
     if (cause === "ownWrite") {
       entry.delayMillis = 0
-      this.#ownWrites++
+      this.ownWrites++
     }
     if (dueMillis >= entry.dueMillis && !regainsHandle) return
     entry.dueMillis = Math.min(entry.dueMillis, dueMillis)
-    if (entry.alarm !== undefined) this.#wait(entry, this.#engine.nowMillis(clock))
+    if (entry.alarm !== undefined) this.wait(entry, this.engine.nowMillis(clock))
   }
 
   /** Forgets the chores whose keys are in a range. */
   cancel({ end, start }: { readonly start: Key; readonly end: Key }): void {
-    for (const [key, { alarm, alarms }] of this.#entries) {
+    for (const [key, { alarm, alarms }] of this.entries) {
       if (key < start || key >= end) continue
-      this.#entries.delete(key)
+      this.entries.delete(key)
       if (alarm !== undefined) alarms.cancel(alarm)
     }
   }
 
-  #add(chore: Chore, clock: Clock.Clock): Entry {
-    const alarms = this.#alarms.get(clock) ?? new Alarms(this.#engine, clock, this.#onTime)
-    this.#alarms.set(clock, alarms)
+  private add(chore: Chore, clock: Clock.Clock): Entry {
+    const alarms = this.alarms.get(clock) ?? new Alarms(this.engine, clock, this.onTime)
+    this.alarms.set(clock, alarms)
     const entry = {
       chore,
       dueMillis: never,
@@ -131,47 +131,47 @@ export class DueWork {
       alarms,
       alarm: undefined
     }
-    this.#entries.set(chore.key, entry)
-    alarms.fork(Effect.delay(this.#run(entry), intervalMillis))
+    this.entries.set(chore.key, entry)
+    alarms.fork(Effect.delay(this.run(entry), intervalMillis))
     return entry
   }
 
   /** Sets the alarm of a chore, or forgets a chore that has no time left. */
-  #wait(entry: Entry, nowMillis: number): void {
+  private wait(entry: Entry, nowMillis: number): void {
     const { alarm, alarms, chore, delayMillis, dueMillis } = entry
-    if (dueMillis === never) return void this.#entries.delete(chore.key)
+    if (dueMillis === never) return void this.entries.delete(chore.key)
     const letGoMillis = chore.withoutHandle === undefined ? never : nowMillis + keepHandleMillis
     entry.alarm = alarms.set(entry, Math.min(dueMillis + delayMillis, letGoMillis))
     if (alarm !== undefined) alarms.cancel(alarm)
   }
 
-  readonly #onTime = (entry: Entry, nowMillis: number): void => {
+  private readonly onTime = (entry: Entry, nowMillis: number): void => {
     entry.alarm = undefined
     if (nowMillis < entry.dueMillis) {
       entry.chore = entry.chore.withoutHandle?.() ?? entry.chore
-      return this.#wait(entry, nowMillis)
+      return this.wait(entry, nowMillis)
     }
     entry.dueMillis = never
     entry.isPending = true
-    entry.alarms.fork(this.#run(entry))
+    entry.alarms.fork(this.run(entry))
   }
 
-  #run(entry: Entry): Effect.Effect<void> {
+  private run(entry: Entry): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      const isWanted = () => !this.#engine.isClosing && this.#entries.get(entry.chore.key) === entry
+      const isWanted = () => !this.engine.isClosing && this.entries.get(entry.chore.key) === entry
       // On a store in memory, the steps would block all other fibers without the yield.
-      while (isWanted() && (yield* this.#step(entry))) yield* Effect.yieldNow
+      while (isWanted() && (yield* this.step(entry))) yield* Effect.yieldNow
       if (entry.dueMillis < never) yield* Effect.sleep(intervalMillis)
-      const now = yield* Effect.clockWith((clock) => Effect.succeed(this.#engine.nowMillis(clock)))
-      if (isWanted()) this.#wait(entry, now)
+      const now = yield* Effect.clockWith((clock) => Effect.succeed(this.engine.nowMillis(clock)))
+      if (isWanted()) this.wait(entry, now)
     })
   }
 
   /** Runs one step. Returns whether more is due already. */
-  #step(entry: Entry): Effect.Effect<boolean> {
+  private step(entry: Entry): Effect.Effect<boolean> {
     return Effect.gen({ self: this }, function* () {
-      const { backend } = this.#engine
-      const shape = { capabilities: backend.capabilities, engine: this.#engine }
+      const { backend } = this.engine
+      const shape = { capabilities: backend.capabilities, engine: this.engine }
       const now = yield* storeNow(backend)
       // The cast is right: a step needs no service but the store.
       const step = Effect.provideService(entry.chore.step, entry.chore.store, shape) as Effect.Effect<
@@ -196,14 +196,14 @@ export class DueWork {
 
   /** Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
-    const { backend, clock, grace } = this.#engine
+    const { backend, clock, grace } = this.engine
     // A `TestClock` stands still while a store closes, so no time limit would end a wait.
     if (backend.capabilities.reach === "process" || isTestClock(clock)) return Effect.void
-    const now = this.#engine.nowMillis()
-    const due = [...this.#entries.values()].filter(({ dueMillis, isPending }) => isPending || dueMillis <= now)
+    const now = this.engine.nowMillis()
+    const due = [...this.entries.values()].filter(({ dueMillis, isPending }) => isPending || dueMillis <= now)
     if (due.length === 0) return this.lastStep
-    const times = stepsAtClose - 1 + Math.floor(this.#ownWrites / writesPerStep)
-    const someSteps = (entry: Entry) => Effect.repeat(this.#step(entry), { while: (isMore) => isMore, times })
+    const times = stepsAtClose - 1 + Math.floor(this.ownWrites / writesPerStep)
+    const someSteps = (entry: Entry) => Effect.repeat(this.step(entry), { while: (isMore) => isMore, times })
     const all = Effect.forEach(due, someSteps, { concurrency: 64, discard: true })
     return Effect.flatMap(grace.waitUnlessDown(Effect.timeoutOption(all, closeMillis)), () => this.lastStep)
   })

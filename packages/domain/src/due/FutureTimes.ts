@@ -21,35 +21,35 @@ import type { TxView } from "../transaction/kernel/TxView.ts"
 const maxLimits = 10_000
 
 class FutureTimes {
-  readonly #engine: StoreClient
+  private readonly engine: StoreClient
   /** For each limit that is ahead: its time minus the monotonic time. */
-  readonly #offsets = new Map<Key, number>()
+  private readonly offsets = new Map<Key, number>()
 
   constructor(engine: StoreClient) {
-    this.#engine = engine
+    this.engine = engine
   }
 
   /** Implements `nowMillisAfter`. `now` is the time of the attempt, and `clock` that of its fiber. */
   after(limit: Key, storedMillis: number, now: number, clock: Clock.Clock): number {
-    const known = this.#offsets.get(limit)
+    const known = this.offsets.get(limit)
     if (known === undefined && !(storedMillis > now)) return now
     const monotonic = monotonicMillis(clock)
     const carried = known === undefined ? now : Math.floor(known + monotonic)
     if (storedMillis > Math.max(carried, now)) {
-      this.#offsets.delete(limit)
+      this.offsets.delete(limit)
       // The fraction keeps a rounding error from giving a time before the stored one.
-      this.#offsets.set(limit, storedMillis + 0.01 - monotonic)
-      if (this.#offsets.size > maxLimits) this.#offsets.delete(this.#offsets.keys().next().value!)
+      this.offsets.set(limit, storedMillis + 0.01 - monotonic)
+      if (this.offsets.size > maxLimits) this.offsets.delete(this.offsets.keys().next().value!)
       this.report(storedMillis, clock)
       return storedMillis
     }
-    if (carried <= now) this.#offsets.delete(limit)
+    if (carried <= now) this.offsets.delete(limit)
     return Math.max(carried, now)
   }
 
   /** Logs that a time was stored as the present, if it is far in the future. */
   report(storedMillis: number, clock: Clock.Clock): void {
-    const engine = this.#engine
+    const engine = this.engine
     const skewMillis = engine.nowMillis(clock) - storedMillis
     if (-skewMillis <= maxSkewMillis || !isFirstWarning(engine.clock, "future")) return
     const whose = engine.backend.capabilities.clock === undefined ? "this process" : "the store"

@@ -83,22 +83,22 @@ const frameForm = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: 
 
 /** Recognizes the compensations of each copy of Effect that it has learned. */
 export class Recognizer {
-  readonly #frameTexts = new Set<string>()
-  readonly #finalizerTexts = new Set<string>()
+  private readonly frameTexts = new Set<string>()
+  private readonly finalizerTexts = new Set<string>()
 
   learnCopyOf(workflow: Workflow.Any): Effect.Effect<void> {
     return Effect.map(sampleTexts(workflow), ({ finalizerText, frameText }) => {
-      this.#frameTexts.add(frameText)
-      this.#finalizerTexts.add(finalizerText)
+      this.frameTexts.add(frameText)
+      this.finalizerTexts.add(finalizerText)
     })
   }
 
-  readonly isCompensation = ({ payload }: Frame): boolean => this.#frameTexts.has(String(payload))
+  readonly isCompensation = ({ payload }: Frame): boolean => this.frameTexts.has(String(payload))
 
   /** Whether a frame has the form of a compensation, also when minified, but is of an unknown copy. */
   readonly isOfOtherCopy = (frame: Frame): boolean =>
     !this.isCompensation(frame) && frameForm.test(String(frame.payload))
 
   /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
-  readonly isDurable = (finalizer: Finalizer): boolean => this.#finalizerTexts.has(String(finalizer))
+  readonly isDurable = (finalizer: Finalizer): boolean => this.finalizerTexts.has(String(finalizer))
 }

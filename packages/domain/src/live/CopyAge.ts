@@ -18,91 +18,91 @@ const maxWaitMillis = 5_000
 
 export class CopyAge {
   /** Asks the store whether the copy is current. */
-  readonly #confirm: Effect.Effect<boolean, StoreError>
-  readonly #maxMillis: number
-  readonly #clock: Clock.Clock
-  readonly #scope: Scope.Scope
+  private readonly confirm: Effect.Effect<boolean, StoreError>
+  private readonly maxMillis: number
+  private readonly clock: Clock.Clock
+  private readonly scope: Scope.Scope
   /** When the copy was last known to be current. This is a wall time, which goes on while the machine sleeps. */
-  #currentMillis = -Infinity
+  private currentMillis = -Infinity
   /** Identifies the last read. `undefined` while the view knows of a change that its copy lacks. */
-  #lastRead: object | undefined = undefined
-  #isAsking = false
+  private lastRead: object | undefined = undefined
+  private isAsking = false
   /** Set when a reader has failed. Later readers then fail without a wait, so that they don't pile up in an outage. */
-  #error: StoreError | undefined = undefined
+  private error: StoreError | undefined = undefined
   /** Released when a read or the wait for a confirmation has ended. */
-  readonly #news = Latch.makeUnsafe()
+  private readonly news = Latch.makeUnsafe()
 
   constructor(confirm: Effect.Effect<boolean, StoreError>, maxMillis: number, clock: Clock.Clock, scope: Scope.Scope) {
-    this.#confirm = confirm
-    this.#maxMillis = maxMillis
-    this.#clock = clock
-    this.#scope = scope
+    this.confirm = confirm
+    this.maxMillis = maxMillis
+    this.clock = clock
+    this.scope = scope
   }
 
   markOutdated(): void {
-    this.#lastRead = undefined
+    this.lastRead = undefined
   }
 
   /** Runs the read that renews the copy. Its result was current at some time after the read began. */
   whileReading<A, R>(read: Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
     return Effect.suspend(() => {
       this.markOutdated()
-      const startMillis = this.#now()
+      const startMillis = this.now()
       return Effect.tap(read, () => {
-        this.#lastRead = {}
-        this.#renew(startMillis)
-        return this.#news.release
+        this.lastRead = {}
+        this.renew(startMillis)
+        return this.news.release
       })
     })
   }
 
   /** Succeeds when the copy was current at most `maxAge` before the call. Otherwise fails with `Unavailable`. */
   readonly untilRecent: Effect.Effect<void, StoreError> = Effect.suspend(() => {
-    const startMillis = this.#now()
-    if (Math.abs(startMillis - this.#currentMillis) <= this.#maxMillis / 2) return Effect.void
+    const startMillis = this.now()
+    if (Math.abs(startMillis - this.currentMillis) <= this.maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
-    const isRecent = () => this.#currentMillis >= startMillis - this.#maxMillis && this.#currentMillis <= this.#now()
-    const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.#askStore, () => {
+    const isRecent = () => this.currentMillis >= startMillis - this.maxMillis && this.currentMillis <= this.now()
+    const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.askStore, () => {
       if (isRecent()) return Effect.void
-      return this.#error === undefined ? Effect.andThen(this.#news.await, wait) : Effect.fail(this.#error)
+      return this.error === undefined ? Effect.andThen(this.news.await, wait) : Effect.fail(this.error)
     })
     if (isRecent()) return wait
-    const orElse = () => Effect.fail((this.#error = this.#tooOld()))
+    const orElse = () => Effect.fail((this.error = this.tooOld()))
     return Effect.timeoutOrElse(wait, { duration: maxWaitMillis, orElse })
   })
 
   /** Starts a confirmation in the background, unless one is running or the copy is known to be outdated. */
-  readonly #askStore: Effect.Effect<unknown> = Effect.suspend(() => {
-    const lastRead = this.#lastRead
-    if (this.#isAsking || lastRead === undefined) return Effect.void
-    this.#isAsking = true
+  private readonly askStore: Effect.Effect<unknown> = Effect.suspend(() => {
+    const lastRead = this.lastRead
+    if (this.isAsking || lastRead === undefined) return Effect.void
+    this.isAsking = true
     const asked = Effect.gen({ self: this }, function* () {
-      const startMillis = this.#now()
-      const answer = yield* Effect.result(this.#confirm)
-      this.#isAsking = false
-      if (Result.isFailure(answer)) this.#error = answer.failure
-      else if (this.#lastRead === lastRead) {
-        if (answer.success) this.#renew(startMillis)
+      const startMillis = this.now()
+      const answer = yield* Effect.result(this.confirm)
+      this.isAsking = false
+      if (Result.isFailure(answer)) this.error = answer.failure
+      else if (this.lastRead === lastRead) {
+        if (answer.success) this.renew(startMillis)
         else this.markOutdated()
       }
-      yield* this.#news.release
+      yield* this.news.release
     })
-    return Effect.forkIn(asked, this.#scope, { startImmediately: true })
+    return Effect.forkIn(asked, this.scope, { startImmediately: true })
   })
 
-  #now(): number {
-    return this.#clock.currentTimeMillisUnsafe()
+  private now(): number {
+    return this.clock.currentTimeMillisUnsafe()
   }
 
-  #renew(millis: number): void {
-    this.#currentMillis = millis
-    this.#error = undefined
+  private renew(millis: number): void {
+    this.currentMillis = millis
+    this.error = undefined
   }
 
-  #tooOld(): StoreError {
-    const seconds = Math.round(Math.abs(this.#now() - this.#currentMillis) / 1000)
+  private tooOld(): StoreError {
+    const seconds = Math.round(Math.abs(this.now() - this.currentMillis) / 1000)
     return unavailable(
-      `A view has not been current for ${seconds} s, and its maxAge is ${this.#maxMillis / 1000} s. The store does not answer, ` +
+      `A view has not been current for ${seconds} s, and its maxAge is ${this.maxMillis / 1000} s. The store does not answer, ` +
         "or changes faster than the view can read. Try again, use view.ref for the old value, or use follow for a large map"
     )
   }

@@ -25,18 +25,18 @@ const untilResolved = (pending: PendingCommit) =>
   Effect.callback<void>((resume) => pending.observe(() => resume(Effect.void)))
 
 export class StreamStarts {
-  readonly #starts = new Set<Start>()
+  private readonly starts = new Set<Start>()
 
   noteCommit(pending: PendingCommit): void {
-    if (this.#starts.size === 0 || pending.writes.length === 0) return
-    for (const start of this.#starts) {
+    if (this.starts.size === 0 || pending.writes.length === 0) return
+    for (const start of this.starts) {
       start.unresolved.add(pending)
       pending.observe(({ _tag }) => {
         start.unresolved.delete(pending)
         if (_tag !== "Committed" || !pending.takesVersion) return
         start.firstOwn = Math.min(start.firstOwn, pending.version)
         // Commits that are queued from now on get higher versions.
-        this.#starts.delete(start)
+        this.starts.delete(start)
       })
     }
   }
@@ -46,9 +46,9 @@ export class StreamStarts {
     return Effect.gen({ self: this }, function* () {
       const start: Start = { unresolved: new Set(), firstOwn: Number.POSITIVE_INFINITY }
       const found = yield* Effect.acquireUseRelease(
-        Effect.sync(() => this.#starts.add(start)),
+        Effect.sync(() => this.starts.add(start)),
         () => search,
-        () => Effect.sync(() => this.#starts.delete(start))
+        () => Effect.sync(() => this.starts.delete(start))
       )
       yield* Effect.forEach([...start.unresolved], untilResolved)
       return { found, firstOwn: start.firstOwn }

@@ -33,24 +33,24 @@ export interface End {
 }
 
 export class Outbox<A> {
-  readonly #jobs: DJobs<A, any, any>
-  readonly #base: Collection<A>
+  private readonly jobs: DJobs<A, any, any>
+  private readonly base: Collection<A>
   /** By target and id. A value has the bytes of a job, so it is read by the queue's Schemas and migrations. */
-  readonly #waiting: DMap.DMap<readonly [number, string], Uint8Array>
+  private readonly waiting: DMap.DMap<readonly [number, string], Uint8Array>
   /** By source. */
-  readonly #receipts: DMap.DMap<number, ReadonlyArray<string>>
+  private readonly receipts: DMap.DMap<number, ReadonlyArray<string>>
 
   constructor(jobs: DJobs<A, any, any>, base: Collection<A>) {
-    this.#jobs = jobs
-    this.#base = base
+    this.jobs = jobs
+    this.base = base
     const key = Schema.Tuple([Schema.Int, Schema.String])
-    this.#waiting = DMap.make(`${jobs.name}.outbox`, { key, value: Schema.Uint8Array })
-    this.#receipts = DMap.make(`${jobs.name}.receipts`, { key: Schema.Int, value: Schema.Array(Schema.String) })
+    this.waiting = DMap.make(`${jobs.name}.outbox`, { key, value: Schema.Uint8Array })
+    this.receipts = DMap.make(`${jobs.name}.receipts`, { key: Schema.Int, value: Schema.Array(Schema.String) })
   }
 
   /** Puts a job into the outbox of the present store. */
   put(target: number, value: A, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
-    const base = this.#base
+    const base = this.base
     const encoded = base.operation("send", (tx) => {
       const job = base.values.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxRecordBytes)
@@ -58,34 +58,34 @@ export class Outbox<A> {
       const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${engine.uniqueNumber().toString(36)}`
       return { id, bytes: job.bytes }
     })
-    return Effect.flatMap(encoded, ({ bytes, id }) => this.#waiting.set([target, id], bytes))
+    return Effect.flatMap(encoded, ({ bytes, id }) => this.waiting.set([target, id], bytes))
   }
 
   /** Returns the partitions for which the present store has jobs, from `first` on. One read for each, and one more. */
   targets(first = 0): Effect.Effect<ReadonlyArray<number>, StoreError, Store> {
-    return Effect.flatMap(this.#waiting.keys({ from: [first, ""], limit: 1 }), ([key]) =>
+    return Effect.flatMap(this.waiting.keys({ from: [first, ""], limit: 1 }), ([key]) =>
       key === undefined ? Effect.succeed([]) : Effect.map(this.targets(key[0] + 1), (more) => [key[0], ...more])
     )
   }
 
   /** Relays jobs until the outbox of `source` has none for `target`. */
   relay(source: End, target: End): Effect.Effect<void, StoreError, any> {
-    const batch = inSmallSteps(maxTimedJobs, (limit) => this.#relayBatch(source, target, limit))
+    const batch = inSmallSteps(maxTimedJobs, (limit) => this.relayBatch(source, target, limit))
     return Effect.asVoid(Effect.repeat(batch, { while: (isMore) => isMore }))
   }
 
-  #relayBatch(source: End, target: End, limit: number): Effect.Effect<boolean, StoreError, any> {
+  private relayBatch(source: End, target: End, limit: number): Effect.Effect<boolean, StoreError, any> {
     const inSource = Effect.provideService(Store, source.store)
     const inTarget = Effect.provideService(Store, target.store)
     const readReceipt = Effect.map(
-      this.#receipts.get(source.index),
+      this.receipts.get(source.index),
       Option.getOrElse((): ReadonlyArray<string> => [])
     )
     return Effect.gen({ self: this }, function* () {
-      const base = this.#base
+      const base = this.base
       const receipt = yield* inTarget(readReceipt)
-      yield* inSource(this.#waiting.removeMany(receipt.map((id) => [target.index, id] as const)))
-      const batch = yield* inSource(this.#waiting.entries({ prefix: [target.index], limit }))
+      yield* inSource(this.waiting.removeMany(receipt.map((id) => [target.index, id] as const)))
+      const batch = yield* inSource(this.waiting.entries({ prefix: [target.index], limit }))
       if (batch.length === 0) return false
       const jobs = yield* inSource(
         base.operation("relay", (tx) =>
@@ -101,7 +101,7 @@ export class Outbox<A> {
       // No two batches share an id, so the first one names a receipt.
       const arrive = Effect.flatMap(readReceipt, ([first]) =>
         first === receipt[0]
-          ? Effect.andThen(this.#jobs.addMany(jobs), this.#receipts.set(source.index, ids))
+          ? Effect.andThen(this.jobs.addMany(jobs), this.receipts.set(source.index, ids))
           : Effect.void
       )
       yield* inTarget(Tx.transact(arrive))

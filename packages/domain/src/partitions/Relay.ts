@@ -35,15 +35,15 @@ export const outboxOf = <A>(jobs: DJobs<A, any, any>): Effect.Effect<Outbox<A>, 
 }
 
 export class Relay<E> {
-  readonly #stores: PartitionStores<E>
+  private readonly stores: PartitionStores<E>
   /**
    * The relays that run, by source, target and queue. `isNeeded` says that a relay must go through the outbox once
    * more, because a job was sent meanwhile, or it has failed.
    */
-  readonly #running = new Map<string, { isNeeded: boolean }>()
+  private readonly running = new Map<string, { isNeeded: boolean }>()
 
   constructor(stores: PartitionStores<E>) {
-    this.#stores = stores
+    this.stores = stores
   }
 
   /** Adds a job in partition `target`, if the transaction in the present partition commits. */
@@ -51,13 +51,13 @@ export class Relay<E> {
     return Effect.gen({ self: this }, function* () {
       const outbox = yield* outboxOf(jobs)
       const store = yield* Store
-      const source = this.#stores.indexOf(store)
+      const source = this.stores.indexOf(store)
       if (source === undefined)
         return yield* invalid(
           `A job of ${JSON.stringify(jobs.name)} was sent from a store that is none of the partitions. Nothing was written. Provide the sender's partition, or add the job directly in its own`
         )
       if (source === target) return yield* Effect.asVoid(jobs.add(value))
-      const relayed = Tx.onCommit(this.#start(jobs.name, outbox, source, target))
+      const relayed = Tx.onCommit(this.start(jobs.name, outbox, source, target))
       return yield* Tx.transact(Effect.andThen(outbox.put(target, value, store), relayed))
     })
   }
@@ -66,7 +66,7 @@ export class Relay<E> {
   sweep<A>(name: string, outbox: Outbox<A>, source: number): Effect.Effect<never, never, any> {
     const once = Effect.flatMap(
       outbox.targets(),
-      Effect.forEach((target: number) => this.#start(name, outbox, source, target), { discard: true })
+      Effect.forEach((target: number) => this.start(name, outbox, source, target), { discard: true })
     )
     const warned = Effect.catch(despiteOutages(Store, once), (error) =>
       Effect.logWarning(
@@ -77,29 +77,29 @@ export class Relay<E> {
   }
 
   /** Starts a relay in the background, with the caller's services, which the Schema of the jobs may need. */
-  #start<A>(name: string, outbox: Outbox<A>, source: number, target: number): Effect.Effect<void, never, any> {
+  private start<A>(name: string, outbox: Outbox<A>, source: number, target: number): Effect.Effect<void, never, any> {
     return Effect.contextWith((context: Context.Context<any>) => {
       const key = `${source} ${target} ${name}`
-      const known = this.#running.get(key)
+      const known = this.running.get(key)
       if (known !== undefined) return Effect.sync(() => void (known.isNeeded = true))
       const state = { isNeeded: true }
-      this.#running.set(key, state)
-      const end = (index: number) => Effect.map(this.#stores.at(index), (store) => ({ index, store }))
+      this.running.set(key, state)
+      const end = (index: number) => Effect.map(this.stores.at(index), (store) => ({ index, store }))
       const relay = Effect.flatMap(Effect.all([end(source), end(target)]), (ends) => outbox.relay(...ends))
-      const attempt = Effect.catchCause(this.#stores.outages[target]!.retry(relay, isOutage), (cause) => {
+      const attempt = Effect.catchCause(this.stores.outages[target]!.retry(relay, isOutage), (cause) => {
         state.isNeeded = true
         const message = `Jobs of ${JSON.stringify(name)} wait in partition ${source}, because they cannot be added in partition ${target} now. None is lost. This process tries again.`
         return Effect.andThen(Effect.logWarning(message, cause), Effect.sleep(interval))
       })
       const next: Effect.Effect<void, never, any> = Effect.suspend(() => {
         if (!state.isNeeded) {
-          this.#running.delete(key)
+          this.running.delete(key)
           return Effect.void
         }
         state.isNeeded = false
         return Effect.andThen(attempt, next)
       })
-      return Effect.asVoid(this.#stores.fork(Effect.provideContext(outsideLocks(next), context)))
+      return Effect.asVoid(this.stores.fork(Effect.provideContext(outsideLocks(next), context)))
     }).pipe(Effect.uninterruptible)
   }
 }

@@ -71,33 +71,33 @@ export class Codec<A> implements LateEncoder {
   readonly cellsOf: CellsOf | undefined
   /** Set if the values are not stored in the usual formats. */
   readonly customFormat: ((schema: Schema.Constraint) => Format) | undefined
-  readonly #encode: RunSchema | undefined
-  readonly #decode: RunSchema | undefined
-  readonly #hasRightType: ((input: unknown) => boolean) | undefined
+  private readonly runEncoder: RunSchema | undefined
+  private readonly runDecoder: RunSchema | undefined
+  private readonly hasRightType: ((input: unknown) => boolean) | undefined
   /**
    * A fast check for a primitive Schema with checks. `true` means that the value is valid. After `false`, the Schema
    * itself must decide, and gives the error message.
    */
-  readonly #passesQuickTest: ((input: unknown) => boolean) | undefined
-  readonly #fast: FastCodec | undefined
-  readonly #format: Format
-  readonly #order: Orderer | undefined
-  readonly #isShareable: boolean
-  readonly #isPrimitive: boolean
+  private readonly passesQuickTest: ((input: unknown) => boolean) | undefined
+  private readonly fast: FastCodec | undefined
+  private readonly format: Format
+  private readonly order: Orderer | undefined
+  private readonly isShareable: boolean
+  private readonly isPrimitive: boolean
   /** Whether the Schema is a primitive without a transformation, so that a value is its own encoded form. */
-  readonly #isStoredAsIs: boolean
+  private readonly isStoredAsIs: boolean
   /**
    * Whether values are stored as plain numbers. Encoding a valid number can't fail, so its bytes are made only when a
    * store needs them.
    */
-  readonly #isNumber: boolean
+  private readonly isNumber: boolean
   /**
    * Whether values are stored as plain strings. An ASCII string can't fail to encode and has a known size, so its bytes
    * are made only when a store needs them.
    */
-  readonly #isText: boolean
-  readonly #schema: Schema.Constraint
-  #isValid: ((input: unknown) => boolean) | undefined = undefined
+  private readonly isText: boolean
+  private readonly schema: Schema.Constraint
+  private validator: ((input: unknown) => boolean) | undefined = undefined
 
   /**
    * With `isSynchronous`, the codec never throws `NeedsEffect`. If the Schema suspends or needs services, the value is
@@ -110,28 +110,28 @@ export class Codec<A> implements LateEncoder {
     customFormat?: Codec<A>["customFormat"]
   ) {
     const isUsual = customFormat === undefined
-    this.#schema = schema
+    this.schema = schema
     this.customFormat = customFormat
     this.cellsOf = cellsOf
     this.shape = cellsOf === undefined ? Shape.of(schema) : { ...Shape.of(schema), cells: cellsOf(schema.ast) }
     this.mayNeedEffect = !isSynchronous && hasTransformation(schema.ast, new Set())
-    this.#format = isUsual ? formatOf(schema, this.shape) : customFormat(schema)
-    this.#hasRightType = isUsual ? typeTestOf(schema.ast) : undefined
-    const encodable = this.#format.schema as Schema.Codec<unknown, unknown, never, never>
-    this.#passesQuickTest = isUsual ? quickTestOf(schema.ast) : undefined
-    this.#fast = this.#format.fromBytes === binaryBody ? FastCodec.of(schema.ast, this) : undefined
-    this.#decode = this.#hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
-    const encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
-    this.#encode =
+    this.format = isUsual ? formatOf(schema, this.shape) : customFormat(schema)
+    this.hasRightType = isUsual ? typeTestOf(schema.ast) : undefined
+    const encodable = this.format.schema as Schema.Codec<unknown, unknown, never, never>
+    this.passesQuickTest = isUsual ? quickTestOf(schema.ast) : undefined
+    this.fast = this.format.fromBytes === binaryBody ? FastCodec.of(schema.ast, this) : undefined
+    this.runDecoder = this.hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
+    const encode = this.hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
+    this.runEncoder =
       encode !== undefined && (!isUsual || mayLose(schema.ast))
-        ? withReadBack(schema.ast, encode, this.#decode!)
+        ? withReadBack(schema.ast, encode, this.runDecoder!)
         : encode
-    this.#isPrimitive = isPrimitive(SchemaAST.toType(schema.ast))
-    this.#isStoredAsIs = this.#isPrimitive && !hasTransformation(schema.ast, new Set())
-    this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber
-    this.#isText = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeString
-    this.#order = hasTransformation(schema.ast, new Set()) ? undefined : ordererOf(schema.ast)
-    this.#isShareable = this.#isPrimitive || isShareable(schema.ast)
+    this.isPrimitive = isPrimitive(SchemaAST.toType(schema.ast))
+    this.isStoredAsIs = this.isPrimitive && !hasTransformation(schema.ast, new Set())
+    this.isNumber = this.isStoredAsIs && this.format.toBytes === Bytes.encodeNumber
+    this.isText = this.isStoredAsIs && this.format.toBytes === Bytes.encodeString
+    this.order = hasTransformation(schema.ast, new Set()) ? undefined : ordererOf(schema.ast)
+    this.isShareable = this.isPrimitive || isShareable(schema.ast)
   }
 
   /** Throws `StoreError` (`Undecodable`) if what a migration returned does not fit the Schema. */
@@ -141,22 +141,22 @@ export class Codec<A> implements LateEncoder {
   }
 
   isValid(input: unknown): boolean {
-    return (this.#isValid ??= Schema.is(this.#schema))(input)
+    return (this.validator ??= Schema.is(this.schema))(input)
   }
 
   /** Validates and encodes. Throws `StoreError` (`InvalidInput`) or `NeedsEffect`. */
   encode(input: unknown, schemaNumber: number, key: Key): Value {
-    if (this.#hasRightType !== undefined) {
-      if (!this.#hasRightType(input))
+    if (this.hasRightType !== undefined) {
+      if (!this.hasRightType(input))
         throw invalid(key, `expected a ${this.shape.t === "leaf" ? this.shape.kind : "value"}`, input)
-      return this.#toValue(input, input, schemaNumber, key)
+      return this.toValue(input, input, schemaNumber, key)
     }
-    if (this.#passesQuickTest?.(input) === true) return this.#toValue(input, input, schemaNumber, key)
-    const value = this.#fast?.encode(input, schemaNumber)
+    if (this.passesQuickTest?.(input) === true) return this.toValue(input, input, schemaNumber, key)
+    const value = this.fast?.encode(input, schemaNumber)
     if (value !== undefined) return value
-    const exit = this.#runSync(this.#encode!(input))
+    const exit = this.runSync(this.runEncoder!(input))
     if (Exit.isFailure(exit)) throw this.refuse(key, reasonOf(exit), input)
-    return this.#toValue(input, exit.value, schemaNumber, key)
+    return this.toValue(input, exit.value, schemaNumber, key)
   }
 
   /** Makes the error (`InvalidInput`) for a value that does not fit. */
@@ -170,24 +170,24 @@ export class Codec<A> implements LateEncoder {
 
   /** The fast codec returns a value without bytes, because a store in memory never needs them. This makes them later. */
   bytesOf(decoded: unknown, schemaNumber: number): Uint8Array {
-    return this.#fast!.bytesOf(decoded, schemaNumber)
+    return this.fast!.bytesOf(decoded, schemaNumber)
   }
 
   writeTo(decoded: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
-    this.#fast!.writeTo(decoded, schemaNumber, target, at)
+    this.fast!.writeTo(decoded, schemaNumber, target, at)
   }
 
   /** Finishes `encode` with the result of a `NeedsEffect`. */
   finishEncode(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
-    return this.#toValue(input, encoded, schemaNumber, key)
+    return this.toValue(input, encoded, schemaNumber, key)
   }
 
-  #toValue(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
-    if (this.#isNumber) return new Value(undefined, this, input as number, schemaNumber)
-    if (this.#isText && Bytes.isAscii(input as string)) return new Value(undefined, this, input as string, schemaNumber)
+  private toValue(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
+    if (this.isNumber) return new Value(undefined, this, input as number, schemaNumber)
+    if (this.isText && Bytes.isAscii(input as string)) return new Value(undefined, this, input as string, schemaNumber)
     let bytes: Uint8Array
     try {
-      bytes = this.#format.toBytes(encoded, schemaNumber)
+      bytes = this.format.toBytes(encoded, schemaNumber)
     } catch (error) {
       throw invalid(key, error instanceof Error ? error.message : String(error), input)
     }
@@ -200,7 +200,7 @@ export class Codec<A> implements LateEncoder {
     }
     // The value is cached beside its bytes only if it is known to read back the same. A transformation may return
     // something else than was passed in, so such a value is decoded from its bytes at the first read.
-    return this.#isStoredAsIs ? new Value(bytes, this, input) : new Value(bytes)
+    return this.isStoredAsIs ? new Value(bytes, this, input) : new Value(bytes)
   }
 
   /**
@@ -208,25 +208,25 @@ export class Codec<A> implements LateEncoder {
    * `undefined`, call `decode`.
    */
   copyOf(value: Value): A | undefined {
-    return this.#fast?.copyOf(value) as A | undefined
+    return this.fast?.copyOf(value) as A | undefined
   }
 
   /** Decodes a value, and caches it if that is safe. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
   decode(value: Value, key: Key): A {
     if (value.codec === this) return value.decoded as A
-    const decoded = this.copyOf(value) ?? this.#fast?.decode(value)
+    const decoded = this.copyOf(value) ?? this.fast?.decode(value)
     if (decoded !== undefined) return decoded as A
     const { bytes } = value
     let raw: unknown
     try {
-      raw = this.#format.fromBytes(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes)
+      raw = this.format.fromBytes(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes)
     } catch (error) {
       throw undecodableValue(key, error instanceof Error ? error.message : String(error))
     }
-    if (this.#hasRightType !== undefined) return this.finishDecode(value, raw)
-    const exit = this.#runSync(this.#decode!(raw))
+    if (this.hasRightType !== undefined) return this.finishDecode(value, raw)
+    const exit = this.runSync(this.runDecoder!(raw))
     if (Exit.isFailure(exit)) throw undecodableValue(key, reasonOf(exit))
-    return this.finishDecode(value, this.#order === undefined ? exit.value : this.#order(exit.value))
+    return this.finishDecode(value, this.order === undefined ? exit.value : this.order(exit.value))
   }
 
   /**
@@ -249,7 +249,7 @@ export class Codec<A> implements LateEncoder {
    * Any other effect is run here if the Schema can't suspend. Otherwise this throws `NeedsEffect`, and the caller runs
    * the effect.
    */
-  #runSync(effect: Conversion): Exit.Exit<unknown, Error> {
+  private runSync(effect: Conversion): Exit.Exit<unknown, Error> {
     // The cast only restores the type parameters that `isExit` loses.
     if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Error>
     if (this.mayNeedEffect) throw new NeedsEffect(effect)
@@ -258,8 +258,7 @@ export class Codec<A> implements LateEncoder {
 
   /** Finishes `decode` with the result of a `NeedsEffect`. */
   finishDecode(value: Value, decoded: unknown): A {
-    if (this.#isShareable)
-      value.cache(this, this.#isPrimitive ? decoded : deepFreeze(decoded), hasMetadata(value.bytes))
+    if (this.isShareable) value.cache(this, this.isPrimitive ? decoded : deepFreeze(decoded), hasMetadata(value.bytes))
     return decoded as A
   }
 }
@@ -269,7 +268,7 @@ class WouldNotReadBack extends Data.TaggedError("WouldNotReadBack")<{ readonly m
 
 /**
  * Wraps `encode` so that it also decodes its result and compares that with the input. If both steps are synchronous,
- * the result is an `Exit`, which `#runSync` needs to stay on its fast path.
+ * the result is an `Exit`, which `runSync` needs to stay on its fast path.
  */
 const withReadBack =
   (ast: SchemaAST.AST, encode: RunSchema, decode: RunSchema): RunSchema =>

@@ -26,12 +26,12 @@ class CodecResults {
 
 /** What an operation keeps from one run to the next, while it waits for its codecs. */
 class KeptResults {
-  readonly #results = new Map<Codec<any>, CodecResults>()
+  private readonly results = new Map<Codec<any>, CodecResults>()
 
   /** Each codec has its own results, because two fields of a record may have the same value but different codecs. */
   of(codec: Codec<any>): CodecResults {
-    const known = this.#results.get(codec) ?? new CodecResults()
-    this.#results.set(codec, known)
+    const known = this.results.get(codec) ?? new CodecResults()
+    this.results.set(codec, known)
     return known
   }
 
@@ -57,7 +57,7 @@ class PendingCodec {
 
 export class CodecEffects {
   /** The results of the operation that runs now. Operations are synchronous, so there is one at a time. */
-  #kept: KeptResults | undefined = undefined
+  private kept: KeptResults | undefined = undefined
 
   /** Like `Operation.make`, for an operation that encodes and decodes. */
   operation<B>(
@@ -66,8 +66,7 @@ export class CodecEffects {
     run: (tx: TxView) => B,
     opening: Opening<any>
   ): Effect.Effect<B, StoreError, any> {
-    const once = (kept: KeptResults) =>
-      Operation.make(store, label, (tx) => this.#runWith(kept, () => run(tx)), opening)
+    const once = (kept: KeptResults) => Operation.make(store, label, (tx) => this.runWith(kept, () => run(tx)), opening)
     const loop = (kept: KeptResults): Effect.Effect<B, StoreError, any> =>
       Effect.flatMap(once(kept), (result) =>
         PendingCodec.is(result) ? Effect.andThen(result.effect, loop(kept)) : Effect.succeed(result)
@@ -86,9 +85,9 @@ export class CodecEffects {
     )
   }
 
-  #runWith<B>(kept: KeptResults, run: () => B): B | PendingCodec {
-    const outer = this.#kept
-    this.#kept = kept
+  private runWith<B>(kept: KeptResults, run: () => B): B | PendingCodec {
+    const outer = this.kept
+    this.kept = kept
     try {
       return run()
     } catch (error) {
@@ -96,7 +95,7 @@ export class CodecEffects {
       kept.mayHaveChanged = true
       throw error
     } finally {
-      this.#kept = outer
+      this.kept = outer
     }
   }
 
@@ -105,7 +104,7 @@ export class CodecEffects {
    * run.
    */
   encode(codec: Codec<any>, input: unknown, schemaNumber: number, key: Key): Value {
-    const encoded = this.#kept?.of(codec).encoded
+    const encoded = this.kept?.of(codec).encoded
     if (encoded?.has(input) === true) return codec.finishEncode(input, encoded.get(input), schemaNumber, key)
     try {
       return codec.encode(input, schemaNumber, key)
@@ -121,7 +120,7 @@ export class CodecEffects {
    * its next run.
    */
   decode(codec: Codec<any>, value: Value, key: Key, decodeNow: () => unknown): unknown {
-    const decoded = this.#kept?.of(codec).decoded
+    const decoded = this.kept?.of(codec).decoded
     const known = decoded === undefined || decoded.size === 0 ? undefined : decoded.get(fromBytes(value.bytes))
     if (known?._tag === "Failure") throw undecodableValue(key, known.failure)
     if (known !== undefined) return known.success
@@ -154,7 +153,7 @@ export class CodecEffects {
 
   /** Calls `make` once for each `id`, however often the operation runs. */
   remember<B>(id: string, make: () => B): B {
-    const remembered = this.#kept?.remembered
+    const remembered = this.kept?.remembered
     if (remembered === undefined) return make()
     if (!remembered.has(id)) remembered.set(id, make())
     return remembered.get(id) as B
@@ -166,7 +165,7 @@ export class CodecEffects {
    * changed.
    */
   callOnce<B, C>(f: (given: B) => C, given: B): C {
-    const kept = this.#kept
+    const kept = this.kept
     if (kept === undefined) return f(given)
     const isValid = kept.called !== undefined && (!kept.mayHaveChanged || Equal.equals(kept.called.given, given))
     if (!isValid) kept.called = { given, result: f(given) }

@@ -50,17 +50,17 @@ export type Migrates = "onWhole" | "onRewrite"
 export class CollectionValues<A> {
   /** Defined if the Schema needs services or may suspend, so that its codec must run as an effect. */
   readonly effects: CodecEffects | undefined
-  readonly #registration: Registration
-  readonly #codec: Codec<A> | undefined
-  readonly #migrates: Migrates | undefined
+  private readonly registration: Registration
+  private readonly codec: Codec<A> | undefined
+  private readonly migrates: Migrates | undefined
   /** Whether a value of this collection can hold one of another shape. */
-  readonly #holds = new WeakMap<Shape, boolean>()
+  private readonly holds = new WeakMap<Shape, boolean>()
 
   constructor(registration: Registration, codec: Codec<A> | undefined, migrates: Migrates | undefined) {
     this.effects = codec?.mayNeedEffect === true ? new CodecEffects() : undefined
-    this.#registration = registration
-    this.#codec = codec
-    this.#migrates = migrates
+    this.registration = registration
+    this.codec = codec
+    this.migrates = migrates
   }
 
   // Schema numbers ---------------------------------------------------------------------------------------------------
@@ -70,10 +70,10 @@ export class CollectionValues<A> {
    * without `encode` must call this first.
    */
   registerSchema(tx: TxView): number {
-    const schemas = this.#registration.schemasIn(tx.store)
+    const schemas = this.registration.schemasIn(tx.store)
     // An operation of another collection may write this one, as when it moves a value.
     addWriteFence(tx, schemas.fence)
-    return schemas.number ?? this.#registration.register(tx, schemas)
+    return schemas.number ?? this.registration.register(tx, schemas)
   }
 
   /**
@@ -81,15 +81,15 @@ export class CollectionValues<A> {
    * catalog lists the collection. A further schema could stand in the way of other releases.
    */
   registerCollection(tx: TxView): void {
-    if (this.#registration.schemasIn(tx.store).number !== undefined) return
-    const { history, records } = this.#registration.readStored(tx)
+    if (this.registration.schemasIn(tx.store).number !== undefined) return
+    const { history, records } = this.registration.readStored(tx)
     if (records.every(({ number }) => history.dropped.includes(number))) this.registerSchema(tx)
   }
 
   /** Returns how this process reads the values of a schema number, or `undefined` if its own codec reads them. */
   readingOf(tx: TxView, number: number): Reading | undefined {
-    const schemas = this.#registration.schemasIn(tx.store)
-    return number === schemas.number ? undefined : this.#registration.reading(tx, schemas, number)
+    const schemas = this.registration.schemasIn(tx.store)
+    return number === schemas.number ? undefined : this.registration.reading(tx, schemas, number)
   }
 
   // Encoding ---------------------------------------------------------------------------------------------------------
@@ -98,12 +98,12 @@ export class CollectionValues<A> {
    * Encodes a value to be written at `key`. Throws `StoreError`: `InvalidInput`, or `Undecodable` if the write is an
    * update or a move that would lose a part of a newer version's value.
    */
-  encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.#codec!): Value {
-    const encoded = this.#encodeAs(this.registerSchema(tx), input, key, codec)
-    return newerReads.isAny ? this.#keepUnseen(tx, input, encoded, key, codec) : encoded
+  encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.codec!): Value {
+    const encoded = this.encodeAs(this.registerSchema(tx), input, key, codec)
+    return newerReads.isAny ? this.keepUnseen(tx, input, encoded, key, codec) : encoded
   }
 
-  #encodeAs(schemaNumber: number, input: unknown, key: Key, codec: Codec<any>): Value {
+  private encodeAs(schemaNumber: number, input: unknown, key: Key, codec: Codec<any>): Value {
     return this.effects === undefined
       ? codec.encode(input, schemaNumber, key)
       : this.effects.encode(codec, input, schemaNumber, key)
@@ -114,20 +114,20 @@ export class CollectionValues<A> {
    * decoded would drop the rest. So if the caller writes such a value back unchanged, the original bytes are written.
    * Otherwise the write fails if it updates such a value, or completes its move.
    */
-  #keepUnseen(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
+  private keepUnseen(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
     const sightings = newerReads.of(tx)
     const stored = sightings?.has(key) === true ? tx.get(key) : undefined
     const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
     const source = origin?.codec === codec && origin.store === tx.store ? origin.value : undefined
     const isUnchanged = (value: Value | undefined) =>
       value !== undefined &&
-      this.#lossOf(tx, value, key, codec) !== undefined &&
-      hasSameContent(this.#knownPart(tx, value, key, codec), encoded)
+      this.lossOf(tx, value, key, codec) !== undefined &&
+      hasSameContent(this.knownPart(tx, value, key, codec), encoded)
     const original = [source, stored].find(isUnchanged)
     if (stored !== undefined && (original === undefined || !hasSameContent(original, stored)))
       this.checkComplete(tx, stored, key, codec)
     if (original !== undefined) return new Value(withoutMetadata(original.bytes))
-    for (const seen of sightings?.values() ?? []) if (this.#mayBeCopyOf(seen)) noteHalfOfMove(seen, "isCopied")
+    for (const seen of sightings?.values() ?? []) if (this.mayBeCopyOf(seen)) noteHalfOfMove(seen, "isCopied")
     return encoded
   }
 
@@ -135,36 +135,36 @@ export class CollectionValues<A> {
    * Nothing tells a changed copy from a new value. So any value counts as a copy if its Schema can hold the original.
    * An object of many cells always holds its own parts, so it has rules of its own for moves between them.
    */
-  #mayBeCopyOf({ collection, shape }: Sighting): boolean {
-    if (this.#migrates === "onWhole" && collection === this.#registration.name) return false
-    if (!this.#holds.has(shape)) this.#holds.set(shape, contains(this.#codec!.shape, shape))
-    return this.#holds.get(shape)!
+  private mayBeCopyOf({ collection, shape }: Sighting): boolean {
+    if (this.migrates === "onWhole" && collection === this.registration.name) return false
+    if (!this.holds.has(shape)) this.holds.set(shape, contains(this.codec!.shape, shape))
+    return this.holds.get(shape)!
   }
 
   /** Throws `StoreError` (`Undecodable`) if a stored value has a part that this process can't see. */
-  checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.#codec!): void {
-    const loss = this.#lossOf(tx, value, key, codec)
+  checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): void {
+    const loss = this.lossOf(tx, value, key, codec)
     if (loss !== undefined) throw loss()
   }
 
   /** Returns a function that makes the error, if a stored value has a part that this process can't see. */
-  #lossOf(tx: TxView, value: Value, key: Key, codec: Codec<any>): (() => StoreError) | undefined {
+  private lossOf(tx: TxView, value: Value, key: Key, codec: Codec<any>): (() => StoreError) | undefined {
     const number = schemaNumberOf(value.bytes)
     const reading = this.readingOf(tx, number)
     if (!mayHideParts(reading)) return undefined
     if (reading?.how !== "migrate")
-      return hasSameContent(this.#knownPart(tx, value, key, codec), value)
+      return hasSameContent(this.knownPart(tx, value, key, codec), value)
         ? undefined
         : () => wouldLoseFields(key, number)
     // A migration converts only the whole object, so `Parts` tests that.
-    if (this.#migrates === "onWhole") return undefined
+    if (this.migrates === "onWhole") return undefined
     const migration = reading.migrations[0]!
     const later = () => this.decodeIgnoringSchema(migration.codec, value, key)
     return this.lossByMigration(migration, later, { id: fromBytes(value.bytes), key, number })
   }
 
   /**
-   * Like `#lossOf`, for a value of a later Schema that `migration` leads back from. `id` identifies the content of the
+   * Like `lossOf`, for a value of a later Schema that `migration` leads back from. `id` identifies the content of the
    * value, and `number` is its schema.
    */
   lossByMigration(
@@ -178,18 +178,18 @@ export class CollectionValues<A> {
     const value = later()
     const both = this.remember(`round trip ${number} ${id}`, () => Result.try(() => roundTrip(value)))
     if (Result.isFailure(both) || !both.success.every((each) => codec.isValid(each))) return loss
-    const [before, after] = this.convertAll(both.success, (each) => this.#encodeAs(0, each, key, codec))
+    const [before, after] = this.convertAll(both.success, (each) => this.encodeAs(0, each, key, codec))
     return hasSameContent(before!, after!) ? undefined : loss
   }
 
   /** Returns what would be left of a newer version's value if this process decoded it and encoded it again. */
-  #knownPart(tx: TxView, value: Value, key: Key, codec: Codec<any>): Value {
+  private knownPart(tx: TxView, value: Value, key: Key, codec: Codec<any>): Value {
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
     const decoded =
       reading?.how === "migrate"
-        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
-        : this.#rememberFor(value, key, () => this.#runCodec(undefined, new Value(value.bytes), key, codec))
-    return this.#encodeAs(0, decoded, key, codec)
+        ? this.decodeAndMigrate(reading.migrations[0]!, value, key)
+        : this.rememberFor(value, key, () => this.runCodec(undefined, new Value(value.bytes), key, codec))
+    return this.encodeAs(0, decoded, key, codec)
   }
 
   /**
@@ -199,20 +199,20 @@ export class CollectionValues<A> {
    */
   track(tx: TxView, value: Value, key: Key): void {
     if (newerReads.isAny && mayHideParts(this.readingOf(tx, schemaNumberOf(value.bytes))))
-      this.#note(tx, value, key, this.#codec!)
+      this.note(tx, value, key, this.codec!)
   }
 
-  #note(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
+  private note(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
     // The test is made now, because a codec that runs as an effect can do so only in an operation of its own collection.
     let loss: (() => StoreError) | undefined
     try {
-      loss = this.#lossOf(tx, value, key, codec)
+      loss = this.lossOf(tx, value, key, codec)
     } catch (error) {
       // A value that does not encode again can be read, but not written back.
       if (!StoreError.is(error) || error.reason._tag !== "InvalidInput") throw error
       loss = () => error
     }
-    if (loss !== undefined) newerReads.note(tx, key, { collection: this.#registration.name, shape: codec.shape, loss })
+    if (loss !== undefined) newerReads.note(tx, key, { collection: this.registration.name, shape: codec.shape, loss })
   }
 
   /**
@@ -221,7 +221,7 @@ export class CollectionValues<A> {
    * `StoreError` (`Undecodable`) if this process can't read the value. A value of its own schema is not decoded.
    */
   beginUpdate(tx: TxView, stored: Value, key: Key): void {
-    if (stored.codec !== this.#codec && this.readingOf(tx, schemaNumberOf(stored.bytes)) !== undefined)
+    if (stored.codec !== this.codec && this.readingOf(tx, schemaNumberOf(stored.bytes)) !== undefined)
       this.decode(tx, stored, key)
   }
 
@@ -235,19 +235,19 @@ export class CollectionValues<A> {
     if (reading === undefined || reading.how === "newer") return new Value(withSchemaNumber(value.bytes, number))
     if (reading.how === "migrate" && reading.migrations[0]!.isBack === true) this.checkComplete(tx, value, key)
     const current =
-      reading.how === "migrate" && this.#migrates !== "onWhole"
-        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
+      reading.how === "migrate" && this.migrates !== "onWhole"
+        ? this.decodeAndMigrate(reading.migrations[0]!, value, key)
         : this.decodeUntracked(tx, value, key)
-    return withMetadataOf(this.#encodeAs(number, current, key, this.#codec!), value)
+    return withMetadataOf(this.encodeAs(number, current, key, this.codec!), value)
   }
 
   /**
    * Returns a copy of a collection's initial value. All readers get that value until one is stored, so a caller could
    * otherwise change it for the others. Throws `StoreError` (`InvalidInput`), which names `key`.
    */
-  copyInitial(initial: A, key: Key, codec: Codec<any> = this.#codec!): A {
+  copyInitial(initial: A, key: Key, codec: Codec<any> = this.codec!): A {
     if (typeof initial !== "object" || initial === null) return initial
-    return this.#runCodec(undefined, this.#encodeAs(0, initial, key, codec), key, codec)
+    return this.runCodec(undefined, this.encodeAs(0, initial, key, codec), key, codec)
   }
 
   // Decoding ---------------------------------------------------------------------------------------------------------
@@ -256,23 +256,23 @@ export class CollectionValues<A> {
    * Decodes the value of `key`, whichever schema it was written under. If the transaction then writes the key, that
    * counts as an update, which must keep what this process can't see. Throws `StoreError` (`Undecodable`).
    */
-  decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.#codec): A {
+  decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.codec): A {
     if (codec === undefined || value.codec === codec) return value.decoded as A
     const copy: A | undefined = codec.copyOf(value)
     if (copy !== undefined) return copy
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    const decoded = this.#decodeByReading(tx, reading, value, key, codec)
-    if (mayHideParts(reading)) this.#note(tx, value, key, codec)
+    const decoded = this.decodeByReading(tx, reading, value, key, codec)
+    if (mayHideParts(reading)) this.note(tx, value, key, codec)
     return decoded
   }
 
   /** Like `decode`, for a value that the caller does not update. A later write of the key may replace all its fields. */
   decodeUntracked(tx: TxView, value: Value, key: Key): A {
-    const codec = this.#codec
+    const codec = this.codec
     if (codec === undefined || value.codec === codec) return value.decoded as A
     return (
       codec.copyOf(value) ??
-      this.#decodeByReading(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
+      this.decodeByReading(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
     )
   }
 
@@ -283,10 +283,10 @@ export class CollectionValues<A> {
 
   /** Whether this process can read a value. That includes one which it can read only after `Migrations.migrate`. */
   isReadable(tx: TxView, value: Value, key: Key): boolean {
-    const reading = this.#migrates === undefined ? undefined : this.readingOf(tx, schemaNumberOf(value.bytes))
+    const reading = this.migrates === undefined ? undefined : this.readingOf(tx, schemaNumberOf(value.bytes))
     const read = () =>
       reading?.how === "migrate"
-        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
+        ? this.decodeAndMigrate(reading.migrations[0]!, value, key)
         : this.decodeUntracked(tx, value, key)
     return Result.isSuccess(tryRead(read))
   }
@@ -295,22 +295,22 @@ export class CollectionValues<A> {
    * Returns whether this process sees all of a value. Throws `StoreError`: `Undecodable` if it can't read the value,
    * `InvalidInput` if it can't store what a migration makes of it, and `SchemaMismatch` if a migration would miss it.
    */
-  examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.#codec!): boolean {
+  examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): boolean {
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading?.how === "migrate" && this.#migrates !== "onWhole") this.#knownPart(tx, value, key, codec)
-    else this.#decodeByReading(tx, reading, value, key, codec)
-    if (this.#migrates !== "onWhole") this.#checkBypassed(tx, value, key, codec)
-    return this.#lossOf(tx, value, key, codec) === undefined
+    if (reading?.how === "migrate" && this.migrates !== "onWhole") this.knownPart(tx, value, key, codec)
+    else this.decodeByReading(tx, reading, value, key, codec)
+    if (this.migrates !== "onWhole") this.checkBypassed(tx, value, key, codec)
+    return this.lossOf(tx, value, key, codec) === undefined
   }
 
   /** Throws `StoreError` (`SchemaMismatch`) if a value would bypass a migration that changes it. */
-  #checkBypassed(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
-    const { bypassed } = this.#registration.schemasIn(tx.store)
+  private checkBypassed(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
+    const { bypassed } = this.registration.schemasIn(tx.store)
     if (bypassed?.number !== schemaNumberOf(value.bytes)) return
-    const migrated = this.#decodeAndMigrate(bypassed.migration, new Value(value.bytes), key)
-    if (hasSameContent(this.#encodeAs(0, migrated, key, codec), value)) return
+    const migrated = this.decodeAndMigrate(bypassed.migration, new Value(value.bytes), key)
+    if (hasSameContent(this.encodeAs(0, migrated, key, codec), value)) return
     throw mismatchOf(
-      this.#registration.name,
+      this.registration.name,
       `The value of ${formatEntry(key)} has an earlier Schema that equals this release's, so the new migration would not convert it. It is unchanged. Make the new Schema differ: rename the field whose meaning changes`
     )
   }
@@ -318,7 +318,7 @@ export class CollectionValues<A> {
   /** Like `decodeOrError`, for a value that was read at `version`, outside this transaction. */
   decodePastOrError(tx: TxView, value: Value, key: Key, version: Version): Result.Result<A, StoreError> {
     return tryRead(() => {
-      this.#registration.checkSchemaOf(tx, value, key, version)
+      this.registration.checkSchemaOf(tx, value, key, version)
       return this.decodeUntracked(tx, value, key)
     })
   }
@@ -335,23 +335,23 @@ export class CollectionValues<A> {
 
   /** Decodes a value with the given codec, such as that of a migration. Ignores the value's schema number. */
   decodeIgnoringSchema(codec: Codec<any>, value: Value, key: Key): any {
-    return this.#runCodec(undefined, value, key, codec)
+    return this.runCodec(undefined, value, key, codec)
   }
 
-  #decodeByReading(tx: TxView, reading: Reading | undefined, value: Value, key: Key, codec: Codec<any>): A {
-    if (reading === undefined) return this.#runCodec(undefined, value, key, codec)
+  private decodeByReading(tx: TxView, reading: Reading | undefined, value: Value, key: Key, codec: Codec<any>): A {
+    if (reading === undefined) return this.runCodec(undefined, value, key, codec)
     if (reading.how === "refuse") throw reading.error(key)
-    if (reading.how === "migrate" && this.#migrates !== undefined) throw notMigrated(key, this.#migrates)
+    if (reading.how === "migrate" && this.migrates !== undefined) throw notMigrated(key, this.migrates)
     const decoded =
       reading.how === "migrate"
-        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
-        : this.#runCodec(reading.read, value, key, codec)
+        ? this.decodeAndMigrate(reading.migrations[0]!, value, key)
+        : this.runCodec(reading.read, value, key, codec)
     if (mayHideParts(reading)) newerReads.noteOrigin(decoded, { store: tx.store, codec, value })
     return decoded
   }
 
-  #decodeAndMigrate(migration: PreparedMigration, value: Value, key: Key): A {
-    return this.#rememberFor(value, key, () =>
+  private decodeAndMigrate(migration: PreparedMigration, value: Value, key: Key): A {
+    return this.rememberFor(value, key, () =>
       this.runMigration(migration, this.decodeIgnoringSchema(migration.codec, value, key), key)
     )
   }
@@ -364,11 +364,11 @@ export class CollectionValues<A> {
     } catch (error) {
       throw unmigratable(key, `the migration threw ${String(error)}`)
     }
-    this.#codec!.checkMigrated(migrated, key)
+    this.codec!.checkMigrated(migrated, key)
     return migrated as A
   }
 
-  #runCodec(reader: ValueReader | undefined, value: Value, key: Key, codec: Codec<any>): A {
+  private runCodec(reader: ValueReader | undefined, value: Value, key: Key, codec: Codec<any>): A {
     const read = () => (reader === undefined ? codec.decode(value, key) : reader(value, key, codec))
     return (this.effects === undefined ? read() : this.effects.decode(codec, value, key, read)) as A
   }
@@ -393,7 +393,7 @@ export class CollectionValues<A> {
     return this.effects === undefined ? make() : this.effects.remember(id, make)
   }
 
-  #rememberFor<B>(value: Value, key: Key, make: () => B): B {
+  private rememberFor<B>(value: Value, key: Key, make: () => B): B {
     return this.effects === undefined ? make() : this.remember(`${key}\xff${fromBytes(value.bytes)}`, make)
   }
 }

@@ -131,71 +131,69 @@ export class Comparison {
   /** The stored record of the application's own schema, if there is one. That schema may be retired or dropped. */
   readonly own: SchemaRecord | undefined
   readonly stored: StoredSchemas
-  readonly #declared: Declared
-  readonly #label: string
+  private readonly declared: Declared
+  private readonly label: string
   /** The stored schemas, without those that were dropped with an earlier collection of this name. */
-  readonly #records: ReadonlyArray<SchemaRecord>
+  private readonly records: ReadonlyArray<SchemaRecord>
   /**
-   * The number of the application's own schema. `Infinity` if it is not among `#records`, so that it counts as the
+   * The number of the application's own schema. `Infinity` if it is not among `records`, so that it counts as the
    * newest.
    */
-  readonly #ownNumber: number
-  #knownLines: ReadonlyArray<ShapeOrder.Line> | undefined
-  #recordedLines: ReadonlyArray<ShapeOrder.Line> | undefined
+  private readonly ownNumber: number
+  private knownLines: ReadonlyArray<ShapeOrder.Line> | undefined
+  private recordedLines: ReadonlyArray<ShapeOrder.Line> | undefined
 
   constructor(declared: Declared, stored: StoredSchemas) {
-    this.#declared = declared
-    this.#label = labelOf(declared)
+    this.declared = declared
+    this.label = labelOf(declared)
     this.stored = stored
     this.own = stored.records.find(({ text }) => text === declared.text)
-    this.#records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
-    this.#ownNumber = this.#records.find((record) => record === this.own)?.number ?? Number.POSITIVE_INFINITY
+    this.records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
+    this.ownNumber = this.records.find((record) => record === this.own)?.number ?? Number.POSITIVE_INFINITY
   }
 
   /** The migrations that the store has recorded. */
-  get #recordedSteps(): ReadonlyArray<ShapeOrder.Step> {
+  private get recordedSteps(): ReadonlyArray<ShapeOrder.Step> {
     const { migrations, readThrough } = this.stored.history
     return [
-      ...migrations.map(({ from, to }) => ({ from, to: this.#numbered(to) })),
+      ...migrations.map(({ from, to }) => ({ from, to: this.numbered(to) })),
       // A release that has only read through a migration has no schema number. It lies after all schemas that were
       // registered then, even if its Schema equals one of them. Adding 0.5 sorts it before the next one.
       ...readThrough.map(({ after, from, to }) => ({
         from,
-        to: { shape: to, number: Math.max(this.#withNumber(to, 0).number, after + 0.5) }
+        to: { shape: to, number: Math.max(this.withNumber(to, 0).number, after + 0.5) }
       }))
     ]
   }
 
   /** The schemas of values that are neither dropped nor retired. */
-  get #inUse(): ReadonlyArray<ShapeOrder.Numbered> {
-    return this.#records
+  private get inUse(): ReadonlyArray<ShapeOrder.Numbered> {
+    return this.records
       .filter((each) => !this.stored.history.retired.includes(each.number) && descriptionOf(each).value !== undefined)
-      .map(({ number }) => this.#numbered(number))
+      .map(({ number }) => this.numbered(number))
   }
 
-  #numbered(number: number): ShapeOrder.Numbered {
+  private numbered(number: number): ShapeOrder.Numbered {
     return { shape: descriptionOf(this.stored.records.find((each) => each.number === number)!).value!, number }
   }
 
   /** Returns a shape with the number of its schema, or with `otherwise` if the store has none. */
-  #withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): ShapeOrder.Numbered {
-    const record = this.#records.find((each) => {
+  private withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): ShapeOrder.Numbered {
+    const record = this.records.find((each) => {
       const { value } = descriptionOf(each)
       return value !== undefined && ShapeOrder.isSame(value, shape)
     })
     return { shape, number: record?.number ?? otherwise }
   }
 
-  get #linesOfStore(): ReadonlyArray<ShapeOrder.Line> {
-    return (this.#recordedLines ??= ShapeOrder.linesOf(this.#recordedSteps))
+  private get linesOfStore(): ReadonlyArray<ShapeOrder.Line> {
+    return (this.recordedLines ??= ShapeOrder.linesOf(this.recordedSteps))
   }
 
   /** Whether the store knows of a migration from this shape to the application's Schema. */
-  #isRecorded({ shape }: PreparedMigration): boolean {
-    const own = this.#declared.description.value!
-    return this.#recordedSteps.some(
-      ({ from, to }) => ShapeOrder.isSame(from, shape) && ShapeOrder.isSame(to.shape, own)
-    )
+  private isRecorded({ shape }: PreparedMigration): boolean {
+    const own = this.declared.description.value!
+    return this.recordedSteps.some(({ from, to }) => ShapeOrder.isSame(from, shape) && ShapeOrder.isSame(to.shape, own))
   }
 
   /**
@@ -211,16 +209,16 @@ export class Comparison {
     readonly isInvisible: boolean
   } {
     const { dropped, retired } = this.stored.history
-    const unknown = this.#forward.filter((each) => !this.#isRecorded(each))
+    const unknown = this.forward.filter((each) => !this.isRecorded(each))
     const converted = verdicts
       .filter(({ reading }) => reading?.how === "migrate" && unknown.includes(reading.migrations[0]!))
       .filter(({ number }) => !dropped.includes(number) && !retired.includes(number))
-    const own = this.#declared.description.value!
-    if (converted.length === 0 || this.#inUse.some(({ shape }) => ShapeOrder.isSame(shape, own)))
+    const own = this.declared.description.value!
+    if (converted.length === 0 || this.inUse.some(({ shape }) => ShapeOrder.isSame(shape, own)))
       return { shapes: [], isInvisible: false }
     return {
       shapes: unknown.map(({ shape }) => shape),
-      isInvisible: converted.some(({ number }) => ShapeOrder.fits(this.#numbered(number).shape, own))
+      isInvisible: converted.some(({ number }) => ShapeOrder.fits(this.numbered(number).shape, own))
     }
   }
 
@@ -229,13 +227,11 @@ export class Comparison {
    * number. It is fenced off if it lies before a finished migration.
    */
   get fence(): FencedSchema | undefined {
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
     return this.stored.history.fenced.find(({ isLifted, number, to }) =>
       this.isRegistered
         ? number === own.number
-        : isLifted !== true &&
-          own.shape !== undefined &&
-          ShapeOrder.isBefore(own, this.#numbered(to), this.#linesOfStore)
+        : isLifted !== true && own.shape !== undefined && ShapeOrder.isBefore(own, this.numbered(to), this.linesOfStore)
     )
   }
 
@@ -243,23 +239,23 @@ export class Comparison {
    * The application's migrations from earlier Schemas. Migrations back from later Schemas are left out: they say
    * nothing about which shapes came before the application's own.
    */
-  get #forward(): ReadonlyArray<PreparedMigration> {
-    return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
+  private get forward(): ReadonlyArray<PreparedMigration> {
+    return this.declared.migrations.filter(({ isBack }) => isBack !== true)
   }
 
   /**
    * The lines between old and new shapes (`ShapeOrder.ts`), from the application's migrations and from those that the
    * store has recorded.
    */
-  get #lines(): ReadonlyArray<ShapeOrder.Line> {
-    const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const ownSteps = this.#forward.map(({ shape }) => ({ from: shape, to }))
-    return (this.#knownLines ??= ShapeOrder.linesOf([...ownSteps, ...this.#recordedSteps]))
+  private get lines(): ReadonlyArray<ShapeOrder.Line> {
+    const to = { shape: this.declared.description.value!, number: this.ownNumber }
+    const ownSteps = this.forward.map(({ shape }) => ({ from: shape, to }))
+    return (this.knownLines ??= ShapeOrder.linesOf([...ownSteps, ...this.recordedSteps]))
   }
 
   /** Returns the line that the recorded migrations from a shape draw, if there are any. */
-  #recordedLine(shape: Shape): ShapeOrder.Line | undefined {
-    return this.#linesOfStore.find(({ from }) => ShapeOrder.isSame(from, shape))
+  private recordedLine(shape: Shape): ShapeOrder.Line | undefined {
+    return this.linesOfStore.find(({ from }) => ShapeOrder.isSame(from, shape))
   }
 
   /**
@@ -267,24 +263,24 @@ export class Comparison {
    * remembers.
    */
   get migratedFrom(): ReadonlyArray<Shape> {
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    return this.#lines.filter((line) => ShapeOrder.isPast(own, line)).map(({ from }) => from)
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    return this.lines.filter((line) => ShapeOrder.isPast(own, line)).map(({ from }) => from)
   }
 
-  #whyNotMatching(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
-    if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
+  private whyNotMatching(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
+    if (isBack === true && this.fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
     // The values of an earlier, narrower Schema also fit the later one, but the forward migration has never converted them.
-    if (isBack === true && stored.number < this.#ownNumber && !ShapeOrder.fits(shape, stored.shape))
+    if (isBack === true && stored.number < this.ownNumber && !ShapeOrder.fits(shape, stored.shape))
       return ["value: it is no later form of the Schema of the migration back"]
-    return ShapeOrder.whyNotMatching(stored, this.#withNumber(shape), this.#lines)
+    return ShapeOrder.whyNotMatching(stored, this.withNumber(shape), this.lines)
   }
 
   /**
    * Whether values of the shape `stored` can be read under the application's Schema as they are, and `stored` is not
    * exactly a migration's `from`.
    */
-  #fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
-    return ShapeOrder.fits(stored, this.#declared.description.value!) && !ShapeOrder.isSame(stored, from)
+  private fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
+    return ShapeOrder.fits(stored, this.declared.description.value!) && !ShapeOrder.isSame(stored, from)
   }
 
   /**
@@ -292,31 +288,31 @@ export class Comparison {
    * is in use already, and the migration is new and from a wider Schema. It would then also match older values that
    * were read as they are so far, and silently convert them.
    */
-  #mayBeBack(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): boolean {
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+  private mayBeBack(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): boolean {
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
-    if (!this.#fitsOwnRatherThan(stored.shape, shape) || !ShapeOrder.fits(own.shape, shape)) return false
+    if (!this.fitsOwnRatherThan(stored.shape, shape) || !ShapeOrder.fits(own.shape, shape)) return false
     // The wider Schema has written without a migration, so there is none to undo. This release removes its fields again.
-    if (this.#hasGrownInto(shape)) return false
-    const line = this.#recordedLine(shape)
+    if (this.hasGrownInto(shape)) return false
+    const line = this.recordedLine(shape)
     return line === undefined || !ShapeOrder.isPast(own, line)
   }
 
   /** The migrations that must convert the values of a shape, the best first. */
   migrationsFrom(stored: ShapeOrder.Numbered): ReadonlyArray<PreparedMigration> {
-    const { description, migrations } = this.#declared
+    const { description, migrations } = this.declared
     if (migrations.length === 0 || ShapeOrder.isSame(stored.shape, description.value!)) return []
-    return ShapeOrder.bestFirst(migrations.filter((each) => this.#whyNotMatching(stored, each).length === 0))
+    return ShapeOrder.bestFirst(migrations.filter((each) => this.whyNotMatching(stored, each).length === 0))
   }
 
   /** Decides how the application reads the values of one stored schema, or why it can't. */
   verdictOn(record: SchemaRecord): Verdict {
-    const verdict = this.#compareWith(record)
-    if (verdict.reading !== undefined || !this.#isBeforeOwnMigration(record)) return verdict
+    const verdict = this.compareWith(record)
+    if (verdict.reading !== undefined || !this.isBeforeOwnMigration(record)) return verdict
     const message =
-      `${this.#label} has values of schema number ${record.number} that still need an earlier migration. This process's Schema has their shape again, so it would take them for its own. ` +
+      `${this.label} has values of schema number ${record.number} that still need an earlier migration. This process's Schema has their shape again, so it would take them for its own. ` +
       "Nothing was read or written. Run Migrations.migrate with the release that has that migration. If this release is a rollback, make its migration with Migrations.migrationBack"
-    return { ...verdict, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues: true }
+    return { ...verdict, mismatch: mismatchOf(this.declared.name, message), dependsOnValues: true }
   }
 
   /**
@@ -324,102 +320,102 @@ export class Comparison {
    * later migration leads back to an earlier shape. Once the store knows that migration, no old value was left, and values
    * of that shape are new ones.
    */
-  #isBeforeOwnMigration(record: SchemaRecord): boolean {
-    if (!this.#records.includes(record) || this.stored.history.retired.includes(record.number)) return false
-    return this.#forward.some(
+  private isBeforeOwnMigration(record: SchemaRecord): boolean {
+    if (!this.records.includes(record) || this.stored.history.retired.includes(record.number)) return false
+    return this.forward.some(
       (each) =>
-        !this.#isRecorded(each) &&
-        ShapeOrder.isBefore(this.#numbered(record.number), this.#withNumber(each.shape), this.#linesOfStore)
+        !this.isRecorded(each) &&
+        ShapeOrder.isBefore(this.numbered(record.number), this.withNumber(each.shape), this.linesOfStore)
     )
   }
 
   /** Compares the kind and the keys of a stored schema, which no migration can change, and then its values. */
-  #compareWith(record: SchemaRecord): Verdict {
+  private compareWith(record: SchemaRecord): Verdict {
     const { number } = record
     if (record === this.own) return { number, reading: undefined }
-    if (!this.#records.includes(record)) return { number, reading: this.#readingOfDropped(record) }
-    const own = this.#declared.description
+    if (!this.records.includes(record)) return { number, reading: this.readingOfDropped(record) }
+    const own = this.declared.description
     const stored = descriptionOf(record)
     if (stored.format !== 1 || stored.kind !== own.kind) {
-      return this.#fatal(
+      return this.fatal(
         number,
-        `${this.#label} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
-          `Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name. ${howToDrop(this.#declared.name)}`
+        `${this.label} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
+          `Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name. ${howToDrop(this.declared.name)}`
       )
     }
     const keys = incompatibilities(stored.key, own.key, "key")
-    if (keys.length > 0 && number < this.#ownNumber && !isSuccessor(own, stored)) {
-      return this.#fatal(
+    if (keys.length > 0 && number < this.ownNumber && !isSuccessor(own, stored)) {
+      return this.fatal(
         number,
-        this.#incompatible(number, [...keys, ...incompatibilities(stored.value, own.value, "value")]) +
-          `Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name. ${withoutValues(this.#declared.name)}`
+        this.incompatible(number, [...keys, ...incompatibilities(stored.value, own.value, "value")]) +
+          `Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name. ${withoutValues(this.declared.name)}`
       )
     }
-    const verdict = stored.value === undefined ? { number, reading: undefined } : this.#onValues(number, stored)
+    const verdict = stored.value === undefined ? { number, reading: undefined } : this.onValues(number, stored)
     if (keys.length === 0) return verdict
-    return { ...verdict, warning: `${this.#label} may have keys that this process cannot read:\n${listOf(keys)}` }
+    return { ...verdict, warning: `${this.label} may have keys that this process cannot read:\n${listOf(keys)}` }
   }
 
   /**
    * Returns how to read the values of a dropped schema. Such values exist only if an interrupted take has put
    * them back after the drop. They are read if they fit or have a migration, and refused otherwise.
    */
-  #readingOfDropped(record: SchemaRecord): Reading | undefined {
+  private readingOfDropped(record: SchemaRecord): Reading | undefined {
     const { key, kind, value } = descriptionOf(record)
-    const own = this.#declared.description
+    const own = this.declared.description
     if (kind !== own.kind || incompatibilities(key, own.key, "key").length > 0) return droppedReading
     if (value === undefined) return undefined
-    const { reading } = this.#onValues(record.number, descriptionOf(record))
+    const { reading } = this.onValues(record.number, descriptionOf(record))
     return reading === undefined || reading.how === "migrate" ? reading : droppedReading
   }
 
-  #fatal(number: number, message: string): Verdict {
-    const mismatch = mismatchOf(this.#declared.name, message)
+  private fatal(number: number, message: string): Verdict {
+    const mismatch = mismatchOf(this.declared.name, message)
     return { number, mismatch, reading: { how: "refuse", isNewer: true, error: () => mismatch } }
   }
 
-  #incompatible(number: number, why: ReadonlyArray<string>): string {
-    return `${this.#label} was stored under an incompatible schema (number ${number}):\n${listOf(why)}`
+  private incompatible(number: number, why: ReadonlyArray<string>): string {
+    return `${this.label} was stored under an incompatible schema (number ${number}):\n${listOf(why)}`
   }
 
   /** Applies the rules 2 to 6 at the top of this file to the values of a stored schema. */
-  #onValues(number: number, description: Description): Verdict {
+  private onValues(number: number, description: Description): Verdict {
     const stored = { shape: description.value!, number }
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
     const migrations = this.migrationsFrom(stored)
-    if (migrations.length > 0 && this.#mayBeBack(stored, migrations[0]!)) {
-      return this.#fatal(
+    if (migrations.length > 0 && this.mayBeBack(stored, migrations[0]!)) {
+      return this.fatal(
         number,
-        `${this.#label} has a new migration from ${describe(migrations[0]!.shape)}. It would convert the values of schema number ${number}, which the current Schema has read as they are so far. ` +
+        `${this.label} has a new migration from ${describe(migrations[0]!.shape)}. It would convert the values of schema number ${number}, which the current Schema has read as they are so far. ` +
           "Nothing was read or written. If it is from a later Schema, make it with Migrations.migrationBack. If it is for these values, give it exactly their Schema"
       )
     }
     if (migrations.length > 0) {
       // An application may have declared its way back as a plain migration. The store knows which Schema came first.
       const isNewer =
-        migrations[0]!.isBack === true || (number > own.number && ShapeOrder.isBefore(own, stored, this.#lines))
+        migrations[0]!.isBack === true || (number > own.number && ShapeOrder.isBefore(own, stored, this.lines))
       return { number, reading: { how: "migrate", migrations, isNewer } }
     }
     const why = differences(stored.shape, own.shape)
-    const needsMigration = ShapeOrder.isBefore(stored, own, this.#lines)
-    const wasMigrated = ShapeOrder.isBefore(own, stored, this.#lines)
+    const needsMigration = ShapeOrder.isBefore(stored, own, this.lines)
+    const wasMigrated = ShapeOrder.isBefore(own, stored, this.lines)
     if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
     if (needsMigration) {
-      return this.#needsMigration(stored, [...why, hasMigrationElsewhere])
+      return this.needsMigration(stored, [...why, hasMigrationElsewhere])
     }
     if (wasMigrated) {
-      return this.#newer(number, [
+      return this.newer(number, [
         ...why,
         "value: a newer version of the application has migrated it from this application's Schema"
       ])
     }
-    if ((number < own.number || this.#mustRegisterAnew) && !isSuccessor(this.#declared.description, description)) {
-      return { ...this.#needsMigration(stored, why), isRetirable: true }
+    if ((number < own.number || this.mustRegisterAnew) && !isSuccessor(this.declared.description, description)) {
+      return { ...this.needsMigration(stored, why), isRetirable: true }
     }
     const { isComplete, read } = newerReader(stored, own.shape, (key) =>
-      newerValue(key, number, why, this.#declared.part)
+      newerValue(key, number, why, this.declared.part)
     )
-    const verdict = this.#newer(number, why)
+    const verdict = this.newer(number, why)
     if (read === undefined) return verdict
     return { ...verdict, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
   }
@@ -428,9 +424,9 @@ export class Comparison {
    * Whether the application's schema is retired, and may write again. Later schemas were never compared with it. So it must
    * fit them like a new one, or its first write would stop their processes.
    */
-  get #mustRegisterAnew(): boolean {
+  private get mustRegisterAnew(): boolean {
     const { fenced, retired } = this.stored.history
-    const own = this.#ownNumber
+    const own = this.ownNumber
     return retired.includes(own) && !fenced.some(({ isLifted, number }) => number === own && isLifted !== true)
   }
 
@@ -439,25 +435,25 @@ export class Comparison {
    * migration removes the optional fields of a later release, which has read these values as they are.
    */
   get bypassed(): { readonly number: number; readonly migration: PreparedMigration } | undefined {
-    const migration = this.#forward.find((each) => this.#hasGrownInto(each.shape) && !this.#isRecorded(each))
-    return migration && { number: this.#ownNumber, migration }
+    const migration = this.forward.find((each) => this.hasGrownInto(each.shape) && !this.isRecorded(each))
+    return migration && { number: this.ownNumber, migration }
   }
 
   /** Whether a later schema in use has this shape, and reads the values of the application's schema as they are. */
-  #hasGrownInto(shape: Shape): boolean {
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const later = this.#inUse.find((each) => each.number > own.number && ShapeOrder.isSame(each.shape, shape))
+  private hasGrownInto(shape: Shape): boolean {
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    const later = this.inUse.find((each) => each.number > own.number && ShapeOrder.isSame(each.shape, shape))
     return (
-      later !== undefined && ShapeOrder.fits(own.shape, shape) && !ShapeOrder.isBefore(own, later, this.#linesOfStore)
+      later !== undefined && ShapeOrder.fits(own.shape, shape) && !ShapeOrder.isBefore(own, later, this.linesOfStore)
     )
   }
 
   /** The schemas in use whose values the application neither converts nor reads as they are. */
   get retirable(): ReadonlyArray<Retirable> {
-    return this.#records.flatMap((record) => {
+    return this.records.flatMap((record) => {
       const { isRetirable, mismatch } = this.verdictOn(record)
       if (isRetirable !== true || this.stored.history.retired.includes(record.number)) return []
-      return [{ record, isBlocking: mismatch !== undefined, reading: this.#sharedReading(record) }]
+      return [{ record, isBlocking: mismatch !== undefined, reading: this.sharedReading(record) }]
     })
   }
 
@@ -465,15 +461,15 @@ export class Comparison {
    * Returns how to read the values that a stored schema shares with the application's. Equal bytes mean the same only if
    * both schemas have grown from one, with no migration on the way.
    */
-  #sharedReading({ number }: SchemaRecord): Reading | undefined {
-    const stored = this.#numbered(number)
-    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+  private sharedReading({ number }: SchemaRecord): Reading | undefined {
+    const stored = this.numbered(number)
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
     const hasGrown = (from: ShapeOrder.Numbered, to: ShapeOrder.Numbered) =>
       ShapeOrder.fits(from.shape, to.shape) &&
-      this.#lines.every((line) => ShapeOrder.isPast(from, line) === ShapeOrder.isPast(to, line))
-    if (![own, ...this.#inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
+      this.lines.every((line) => ShapeOrder.isPast(from, line) === ShapeOrder.isPast(to, line))
+    if (![own, ...this.inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
     const why = differences(stored.shape, own.shape)
-    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.#declared.part))
+    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.declared.part))
     return read && { how: "newer", read }
   }
 
@@ -482,15 +478,15 @@ export class Comparison {
    * in use stands for the running one. `undefined` if nothing changes, or the application has written already.
    */
   get effectOnRunning(): string | undefined {
-    const shape = this.#declared.description.value
-    const inUse = this.#inUse
+    const shape = this.declared.description.value
+    const inUse = this.inUse
     const running = inUse.at(-1)
     if (shape === undefined || running === undefined || ShapeOrder.isSame(running.shape, shape)) return undefined
-    const { reading } = this.verdictOn(this.#records.find(({ number }) => number === running.number)!)
+    const { reading } = this.verdictOn(this.records.find(({ number }) => number === running.number)!)
     const twin = inUse.find((each) => ShapeOrder.isSame(each.shape, shape))
-    const start = `${this.#label} gets a new Schema. The running release (schema number ${running.number}) will`
+    const start = `${this.label} gets a new Schema. The running release (schema number ${running.number}) will`
     if (reading?.how === "migrate") {
-      if (reading.isNewer || (twin !== undefined && this.#isRecorded(reading.migrations[0]!))) return undefined
+      if (reading.isNewer || (twin !== undefined && this.isRecorded(reading.migrations[0]!))) return undefined
       const others =
         twin === undefined ? "" : `, and then for those of schema number ${twin.number}, which look the same`
       return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. That is not so if it has a Migrations.migrationBack. Otherwise first deploy it with one`
@@ -502,38 +498,38 @@ export class Comparison {
   }
 
   /** The verdict on the values of a newer release that this application can't read. Only reads of such values fail. */
-  #newer(number: number, why: ReadonlyArray<string>): Verdict {
+  private newer(number: number, why: ReadonlyArray<string>): Verdict {
     const reading: Reading = {
       how: "refuse",
       isNewer: true,
-      error: (key) => newerValue(key, number, why, this.#declared.part)
+      error: (key) => newerValue(key, number, why, this.declared.part)
     }
     if (this.stored.history.retired.includes(number)) return { number, reading }
-    const warning = `${this.#label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
+    const warning = `${this.label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
     return { number, reading, warning, isRetirable: true }
   }
 
   /** The verdict on old values for which the application has no migration. */
-  #needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
+  private needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
-    const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")
-    if (this.#declared.part !== undefined) return this.#partNeedsMigration(number, listOf(why) + details)
+    const details = this.forward.map((each) => this.unmatched(stored, each)).join("")
+    if (this.declared.part !== undefined) return this.partNeedsMigration(number, listOf(why) + details)
     const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const advice =
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
-    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.#declared.name)}`
+    const message = `${this.incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
-    const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
-    return { number, reading, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues }
+    const dependsOnValues = this.records.some((each) => each.number > number && this.canRead(each))
+    return { number, reading, mismatch: mismatchOf(this.declared.name, message), dependsOnValues }
   }
 
-  #partNeedsMigration(number: number, why: string): Verdict {
-    const { name, part } = this.#declared
-    const message = `${this.#label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${part}Migrations\`, or make the change compatible`
+  private partNeedsMigration(number: number, why: string): Verdict {
+    const { name, part } = this.declared
+    const message = `${this.label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${part}Migrations\`, or make the change compatible`
     const error = (key: Key) => undecodable(message, { key: format(key) })
     const isRetired = this.stored.history.retired.includes(number)
     const lacksMigration = isRetired ? undefined : mismatchOf(name, message)
@@ -541,17 +537,15 @@ export class Comparison {
   }
 
   /** Whether the values of a schema fit the application's own, or one of its migrations. */
-  #canRead(record: SchemaRecord): boolean {
+  private canRead(record: SchemaRecord): boolean {
     const shape = descriptionOf(record).value
     if (shape === undefined) return false
     const { number } = record
-    return (
-      ShapeOrder.fits(shape, this.#declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
-    )
+    return ShapeOrder.fits(shape, this.declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
   }
 
-  #unmatched(stored: ShapeOrder.Numbered, migration: PreparedMigration): string {
-    const why = listOf(this.#whyNotMatching(stored, migration))
+  private unmatched(stored: ShapeOrder.Numbered, migration: PreparedMigration): string {
+    const why = listOf(this.whyNotMatching(stored, migration))
     return `The migration from ${describe(migration.shape)} does not match schema number ${stored.number}:\n${why}`
   }
 
@@ -560,37 +554,37 @@ export class Comparison {
    * has done its work: the store has recorded it, and all schemas in use come after it.
    */
   unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
-    const { description } = this.#declared
-    const migrations = this.#forward
+    const { description } = this.declared
+    const migrations = this.forward
     if (migrations.length === 0) return []
     const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
     const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
-      const record = this.#records.find((each) => each.number === number)
+      const record = this.records.find((each) => each.number === number)
       if (record === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
       return [{ shape: descriptionOf(record).value!, number, reading }]
     })
     const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
       (reading === undefined || reading.how === "newer") && !ShapeOrder.isSame(shape, description.value!)
     return migrations.flatMap((migration) => {
-      const line = this.#recordedLine(migration.shape)
+      const line = this.recordedLine(migration.shape)
       const others = inUse.filter((each) => line === undefined || !ShapeOrder.isPast(each, line))
       if (used.includes(migration) || others.length === 0) return []
-      const details = others.map((each) => this.#unmatched(each, migration)).join("")
-      const report = `${this.#label} has a migration that matches no stored schema.\n${details}`
+      const details = others.map((each) => this.unmatched(each, migration)).join("")
+      const report = `${this.label} has a migration that matches no stored schema.\n${details}`
       return [{ report, isSuspect: others.some(isReadUnconverted) }]
     })
   }
 
   /** Whether the collection is stored as the kind that the application declares. */
   get isSameKind(): boolean {
-    return this.#records
+    return this.records
       .map(descriptionOf)
-      .every(({ format, kind }) => format === 1 && kind === this.#declared.description.kind)
+      .every(({ format, kind }) => format === 1 && kind === this.declared.description.kind)
   }
 
   /** Whether the store knows the application's own schema. */
   get isRegistered(): boolean {
-    return Number.isFinite(this.#ownNumber)
+    return Number.isFinite(this.ownNumber)
   }
 }
 

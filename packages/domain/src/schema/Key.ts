@@ -66,28 +66,28 @@ export class KeyOf<K> {
    */
   readonly unorderedParts: number
   readonly label: string
-  readonly #primitiveType: string | undefined
-  readonly #encodeQuickly: ((input: unknown) => unknown) | undefined
-  readonly #encode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
-  readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
-  #cache = new Map<unknown, Key>()
-  readonly #ast: SchemaAST.AST
-  readonly #declared: SchemaAST.AST
-  readonly #wholeLength: number
-  #encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
+  private readonly primitiveType: string | undefined
+  private readonly encodeQuickly: ((input: unknown) => unknown) | undefined
+  private readonly runEncoder: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
+  private readonly runDecoder: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
+  private cache = new Map<unknown, Key>()
+  private readonly ast: SchemaAST.AST
+  private readonly declared: SchemaAST.AST
+  private readonly wholeLength: number
+  private encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
 
   constructor(declared: Schema.Constraint, label: string) {
     const schema = sortable(declared)
-    this.#declared = declared.ast
-    this.#wholeLength = wholeLengthOf(declared.ast)
+    this.declared = declared.ast
+    this.wholeLength = wholeLengthOf(declared.ast)
     this.unorderedParts = unorderedParts(declared.ast)
     this.shape = Shape.ofKey(schema)
-    this.#primitiveType = primitiveTypeOf(schema.ast)
-    this.#encodeQuickly = quickKeyOf(schema.ast)
-    this.#encode = Schema.encodeUnknownExit(schema)
-    this.#decode = Schema.decodeUnknownExit(schema)
+    this.primitiveType = primitiveTypeOf(schema.ast)
+    this.encodeQuickly = quickKeyOf(schema.ast)
+    this.runEncoder = Schema.encodeUnknownExit(schema)
+    this.runDecoder = Schema.decodeUnknownExit(schema)
     this.label = label
-    this.#ast = schema.ast
+    this.ast = schema.ast
   }
 
   /**
@@ -95,21 +95,21 @@ export class KeyOf<K> {
    * `StoreError` (`InvalidInput`, `LimitExceeded`). About 20 ns for a cached key.
    */
   encode(prefix: Key, key: K): Key {
-    if (typeof key !== "string" && typeof key !== "number") return this.#encodeUncached(prefix, key)
-    const memo = this.#cache.get(key)
+    if (typeof key !== "string" && typeof key !== "number") return this.encodeUncached(prefix, key)
+    const memo = this.cache.get(key)
     if (memo !== undefined) return memo
     // The cache is a `Map`, which treats -0 and 0 as one key. If the Schema encoded them differently, the result would
     // depend on which came first. So -0 is always encoded as 0. The cast is right, because a type with -0 also has 0.
-    const encoded = this.#encodeUncached(prefix, key === 0 ? (0 as K) : key)
+    const encoded = this.encodeUncached(prefix, key === 0 ? (0 as K) : key)
     // A new `Map` instead of `clear`. After `clear`, V8 links the map's old table to the next table, so all old tables
     // would stay in memory until a full collection.
-    if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
-    this.#cache.set(key, encoded)
+    if (this.cache.size >= maxCachedKeys) this.cache = new Map()
+    this.cache.set(key, encoded)
     return encoded
   }
 
-  #encodeUncached(prefix: Key, key: K): Key {
-    return this.#appendPart(prefix, this.#toPart(key))
+  private encodeUncached(prefix: Key, key: K): Key {
+    return this.appendPart(prefix, this.toPart(key))
   }
 
   /**
@@ -118,18 +118,18 @@ export class KeyOf<K> {
    */
   partsOf(keys: ReadonlyArray<K>): ReadonlyArray<unknown> {
     // The quick encoder exists only for Schemas without a transformation, whose keys are their own parts.
-    return this.#encodeQuickly === undefined ? keys.map((key) => this.#toPart(key)) : keys
+    return this.encodeQuickly === undefined ? keys.map((key) => this.toPart(key)) : keys
   }
 
-  #toPart(key: K): Part {
-    if (typeof key === this.#primitiveType) return key as Part
-    const plain = this.#encodeQuickly?.(key)
+  private toPart(key: K): Part {
+    if (typeof key === this.primitiveType) return key as Part
+    const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
-    const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
-    if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
-    if (Exit.isFailure(exit)) throw this.#invalid(messageOf(exit))
-    if (mayLose(this.#ast)) this.#checkReadBack(key, exit.value)
+    const exit = this.primitiveType === undefined ? this.runEncoder(key) : undefined
+    if (exit === undefined) throw this.invalid(`expected a ${this.primitiveType}, got ${typeof key}`)
+    if (Exit.isFailure(exit)) throw this.invalid(messageOf(exit))
+    if (mayLose(this.ast)) this.checkReadBack(key, exit.value)
     return exit.value as Part
   }
 
@@ -137,16 +137,16 @@ export class KeyOf<K> {
    * Throws `StoreError` (`InvalidInput`) if a key would decode to another key. Both keys would otherwise share one
    * entry.
    */
-  #checkReadBack(key: K, encoded: unknown): void {
-    const read = this.#decode(encoded)
-    if (Exit.isFailure(read)) throw this.#invalid(messageOf(read))
-    const diff = findRoundTripDiff(this.#ast, key, read.value)
-    if (diff !== undefined) throw this.#invalid(formatDiff(diff))
+  private checkReadBack(key: K, encoded: unknown): void {
+    const read = this.runDecoder(encoded)
+    if (Exit.isFailure(read)) throw this.invalid(messageOf(read))
+    const diff = findRoundTripDiff(this.ast, key, read.value)
+    if (diff !== undefined) throw this.invalid(formatDiff(diff))
   }
 
   /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */
   encodePrefix(prefix: Key, given: unknown): Key {
-    const beginning = (this.#encodeBeginning ??= beginningEncoderOf(this.#declared, this.label))(given)
+    const beginning = (this.encodeBeginning ??= beginningEncoderOf(this.declared, this.label))(given)
     try {
       // A string is encoded without its end byte, so that longer strings match. That selects no wrong keys, because no
       // encoded character is the beginning of another.
@@ -159,14 +159,14 @@ export class KeyOf<K> {
 
   /** Appends a whole key, or the first parts of a tuple. All keys that equal the bound begin with the result. Throws like `encode`. */
   encodeBound(prefix: Key, bound: unknown): Key {
-    const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.#wholeLength
-    if (isShort && !Schema.is(schemaOf(this.#declared))(bound)) return this.encodePrefix(prefix, bound)
+    const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.wholeLength
+    if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound)
     // `encode` throws if the cast is wrong.
     return this.encode(prefix, bound as K)
   }
 
   /** Appends a key that is already in its encoded form. */
-  #appendPart(prefix: Key, part: Part): Key {
+  private appendPart(prefix: Key, part: Part): Key {
     try {
       return checkLength(prefix + encodePart(part))
     } catch (error) {
@@ -174,7 +174,7 @@ export class KeyOf<K> {
     }
   }
 
-  #invalid(why: string): StoreError {
+  private invalid(why: string): StoreError {
     return invalidInput(`A key of ${this.label} does not fit its Schema: ${why}. Nothing was read or written`)
   }
 
@@ -186,11 +186,11 @@ export class KeyOf<K> {
     } catch (error) {
       throw fromKeyError(error, this.label, key)
     }
-    if (typeof part === this.#primitiveType || this.#encodeQuickly?.(part) !== undefined) return part as K
-    const exit = this.#primitiveType === undefined ? this.#decode(part) : undefined
+    if (typeof part === this.primitiveType || this.encodeQuickly?.(part) !== undefined) return part as K
+    const exit = this.primitiveType === undefined ? this.runDecoder(part) : undefined
     if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
     const why =
-      exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
+      exit === undefined ? `a ${this.primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
     throw undecodable(
       `A stored key of ${this.label} does not decode: ${why}. The entry ${format(key)} is unchanged. Perhaps a newer version of the application wrote it`,
       { key: format(key) }

@@ -134,16 +134,16 @@ export class Registration {
   /** The description as JSON. A stored schema is the collection's own if it has the same text. */
   text: string
   readonly migrations: ReadonlyArray<PreparedMigration>
-  readonly #options: RegistrationOptions
-  readonly #historyKey: Key
+  private readonly options: RegistrationOptions
+  private readonly historyKey: Key
   /** Whether the collection was made from a stored schema, without its application. */
   isAdopted = false
   /** A key that writers read by `getUsuallyAbsent`. Opening reads it too, which saves the first write a round trip. */
   usuallyAbsent: Key | undefined = undefined
-  #readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
-  readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
-  #lastStore: object | undefined = undefined
-  #lastSchemas: KnownSchemas | undefined = undefined
+  private readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
+  private readonly schemasByStore = new WeakMap<object, KnownSchemas>()
+  private lastStore: object | undefined = undefined
+  private lastSchemas: KnownSchemas | undefined = undefined
   /**
    * Reads the stored schemas. Runs before the first operation on a store, in its own transaction (`Operation.Opening`).
    */
@@ -153,10 +153,10 @@ export class Registration {
   constructor(options: RegistrationOptions) {
     const { codec: currentCodec, key, kind, name } = options
     this.name = name
-    this.#options = options
+    this.options = options
     this.part = options.part?.name
     this.places = options.part ?? cellsOf(name)
-    this.#historyKey = Records.historyKey(name, this.part)
+    this.historyKey = Records.historyKey(name, this.part)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
     this.migrations = (options.migrations ?? []).flatMap((migration) => {
@@ -170,7 +170,7 @@ export class Registration {
       const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
       return isWithoutEffect ? [] : [{ ...migration, shape: codec.shape, codec }]
     })
-    this.open = this.#open("use")
+    this.open = this.openFor("use")
   }
 
   get kind(): string {
@@ -180,9 +180,9 @@ export class Registration {
   /**
    * Compares the schemas, and fails with the first mismatch. Otherwise keeps the result for this store's operations.
    */
-  #open(purpose: Purpose): Effect.Effect<void, StoreError, any> {
+  private openFor(purpose: Purpose): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const parts = purpose === "use" ? (this.#options.parts ?? []) : []
+      const parts = purpose === "use" ? (this.options.parts ?? []) : []
       const opened = Effect.forEach(parts, ({ open }) => open, { concurrency: "unbounded" })
       const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* parts.length === 0
         ? this.inspect(purpose)
@@ -191,20 +191,20 @@ export class Registration {
       // A worker whose results are fenced off would run each job in vain. So the fence of a part stops all writes.
       for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
       // Operations of the application may use this handle, and rely on a complete opening.
-      if (purpose === "check" && this.#usedIn(store) !== undefined) return yield* this.open
+      if (purpose === "check" && this.usedIn(store) !== undefined) return yield* this.open
       const isTrial = purpose === "check" || purpose === "retire"
-      if (unrecorded.shapes.length > 0 && !isTrial) yield* this.#recordMigrations(unrecorded.isInvisible)
-      this.#schemasByStore.set(store, schemas)
+      if (unrecorded.shapes.length > 0 && !isTrial) yield* this.recordMigrations(unrecorded.isInvisible)
+      this.schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
       // result from its cache.
-      this.#lastStore = undefined
+      this.lastStore = undefined
       if (!isTrial) for (const report of unusedMigrations) yield* Effect.logWarning(report)
     })
   }
 
   /** Returns the result of the last opening, unless this process has only checked the collection. */
-  #usedIn(store: object): KnownSchemas | undefined {
-    const known = this.#schemasByStore.get(store)
+  private usedIn(store: object): KnownSchemas | undefined {
+    const known = this.schemasByStore.get(store)
     return known?.purpose === "check" ? undefined : known
   }
 
@@ -212,11 +212,11 @@ export class Registration {
    * Records the migrations through which this process reads. If that fails, as for a user who may only read, the process
    * goes on unless the record `isNeeded`: without the migration, a later release would not notice any difference.
    */
-  #recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
-    const record = Operation.make(this.#options.store, `${this.name}.open`, (tx) => {
-      const comparison = this.#compare(tx)
+  private recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
+    const record = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
+      const comparison = this.compare(tx)
       const { history, records } = comparison.stored
-      const { shapes } = comparison.unrecorded(records.map((each) => this.#verdictOn(comparison, each)))
+      const { shapes } = comparison.unrecorded(records.map((each) => this.verdictOn(comparison, each)))
       if (shapes.length === 0 || history.isDropping) return
       const added = shapes.map((from) => ({ from, to: this.description.value!, after: records.at(-1)!.number }))
       this.writeHistory(tx, { ...history, readThrough: [...history.readThrough, ...added] })
@@ -239,7 +239,7 @@ export class Registration {
     return {
       name: this.name,
       kind: this.kind,
-      open: this.#open(purpose),
+      open: this.openFor(purpose),
       afterWrite: this.afterWrite,
       openedIn: undefined
     }
@@ -254,16 +254,16 @@ export class Registration {
     this.description = description
     this.text = JSON.stringify(description)
     this.isAdopted = true
-    this.#readerOf = readerOf
+    this.readerOf = readerOf
   }
 
   /** Returns the schemas found in `store`. About 2 ns for the store that was used last. */
   schemasIn(store: object): KnownSchemas {
-    if (store === this.#lastStore) return this.#lastSchemas!
-    const opened = this.#schemasByStore.get(store)
+    if (store === this.lastStore) return this.lastSchemas!
+    const opened = this.schemasByStore.get(store)
     if (opened === undefined) throw new Error(`collection ${JSON.stringify(this.name)} was used before it was opened`)
-    this.#lastStore = store
-    this.#lastSchemas = opened
+    this.lastStore = store
+    this.lastSchemas = opened
     return opened
   }
 
@@ -273,7 +273,7 @@ export class Registration {
    * dropped, because the drop would remove a new index while it is used.
    */
   migratedFrom(tx: TxView): ReadonlyArray<Shape> {
-    const comparison = this.#compare(tx)
+    const comparison = this.compare(tx)
     if (comparison.stored.history.isDropping) throw beingDropped(this.name, comparison.stored.history)
     return comparison.migratedFrom
   }
@@ -282,41 +282,41 @@ export class Registration {
 
   /** Compares the application's schema with the stored ones. Only reads. */
   inspect(purpose: Purpose = "use"): Effect.Effect<Findings, StoreError, any> {
-    const { mustMigrateFirst = false, store } = this.#options
+    const { mustMigrateFirst = false, store } = this.options
     const compared = Operation.make(store, `${this.name}.open`, (tx): Opened => {
       const { usuallyAbsent } = this
       const key = revisionKey(this.name)
       Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
       if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
-      const comparison = this.#compare(tx)
-      const verdicts = this.#verdicts(comparison, purpose)
+      const comparison = this.compare(tx)
+      const verdicts = this.verdicts(comparison, purpose)
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
-      const firstSchema = this.#firstSchema(tx, comparison.stored)
+      const firstSchema = this.firstSchema(tx, comparison.stored)
       return { store: tx.store, comparison, verdicts, revision: tx.counter(key), cell, firstSchema }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
-      const all = mustMigrateFirst && purpose === "use" ? this.#refuseMigrated(comparison, verdicts) : verdicts
+      const all = mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts
       // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
       // So only a search through the collection can tell whether a value is left.
       const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
-        dependsOnValues === true ? this.#hasValueOf(comparison, number) : Effect.succeed(mismatch !== undefined)
+        dependsOnValues === true ? this.hasValueOf(comparison, number) : Effect.succeed(mismatch !== undefined)
       return Effect.map(Effect.filter(all, isRefused), (refused) =>
-        this.#findings({ ...opened, verdicts: all }, refused, purpose)
+        this.findings({ ...opened, verdicts: all }, refused, purpose)
       )
     })
   }
 
   /** A new collection begins with its first schema. After a drop it may use an old one again, which the history shows. */
-  #firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
-    if (isFreed(stored)) return { key: this.#historyKey, version: tx.versionOf(this.#historyKey), isOwn: () => false }
+  private firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
+    if (isFreed(stored)) return { key: this.historyKey, version: tx.versionOf(this.historyKey), isOwn: () => false }
     if (stored.records.length > 0) return undefined
     const isOwn = (value: Value) => hasSameContent(value, Records.jsonValue(this.text))
     return { key: Records.recordKey(this.name, 1, this.part), version: 0, isOwn }
   }
 
-  #compare(tx: TxView): Comparison {
+  private compare(tx: TxView): Comparison {
     return new Comparison(this, this.readStored(tx))
   }
 
@@ -333,18 +333,18 @@ export class Registration {
     return this.readStored(tx).records.find((record) => this.places.tagOf(record) === tag)
   }
 
-  #hasValueOf({ stored }: Comparison, number: number): Effect.Effect<boolean, StoreError, any> {
+  private hasValueOf({ stored }: Comparison, number: number): Effect.Effect<boolean, StoreError, any> {
     return hasValueOf(
-      this.#options.store,
+      this.options.store,
       this.places,
       stored.records.find((each) => each.number === number)!
     )
   }
 
-  #verdicts(comparison: Comparison, purpose: Purpose): ReadonlyArray<Verdict> {
+  private verdicts(comparison: Comparison, purpose: Purpose): ReadonlyArray<Verdict> {
     const retirable = purpose === "retire" ? comparison.retirable : []
     return comparison.stored.records.map((record) => {
-      const verdict = this.#verdictOn(comparison, record)
+      const verdict = this.verdictOn(comparison, record)
       const found = retirable.find((each) => each.record === record)
       return found === undefined ? verdict : { number: record.number, reading: found.reading ?? verdict.reading }
     })
@@ -352,38 +352,38 @@ export class Registration {
 
   /** Returns the schemas that `migrate` retires if no value needs them. */
   retirable(tx: TxView): ReadonlyArray<Retirable> {
-    return this.isAdopted ? [] : this.#compare(tx).retirable
+    return this.isAdopted ? [] : this.compare(tx).retirable
   }
 
   /** Whether `migrate` has fenced off this Schema for processes that start now. */
   isFencedOff(tx: TxView): boolean {
-    const { fence } = this.#compare(tx)
+    const { fence } = this.compare(tx)
     return fence !== undefined && fence.isLifted !== true
   }
 
-  #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
+  private verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
     const { number } = record
     const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
-    if (this.#readerOf === undefined || !isOther) return comparison.verdictOn(record)
-    return { number, reading: { how: "adopted", read: this.#readerOf(JSON.parse(record.text) as Records.Description) } }
+    if (this.readerOf === undefined || !isOther) return comparison.verdictOn(record)
+    return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(record.text) as Records.Description) } }
   }
 
-  #refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
+  private refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
     return verdicts.map((verdict) => {
       const { number, reading } = verdict
       if (reading?.how !== "migrate" || stored.history.retired.includes(number)) return verdict
-      const message = `${this.#label} has old values (schema number ${number}) that its indexes can't find under the new Schema. Nothing was read or written. Run Migrations.migrate for it first`
+      const message = `${this.label} has old values (schema number ${number}) that its indexes can't find under the new Schema. Nothing was read or written. Run Migrations.migrate for it first`
       return { ...verdict, mismatch: mismatchOf(this.name, message), dependsOnValues: true }
     })
   }
 
-  get #label(): string {
+  private get label(): string {
     return labelOf(this)
   }
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
-  #rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
-    const before = usedSince(store, this.name, this.#usedIn(store)?.since, revision)
+  private rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
+    const before = usedSince(store, this.name, this.usedIn(store)?.since, revision)
     const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
     const since = mayLift && purpose === "migrate" ? revision : before
     const found = comparison.fence
@@ -395,17 +395,17 @@ export class Registration {
       refusal: isRefused ? wasMigrated(this.name) : undefined,
       // Many transactions may notice the new revision. Those that come late need not open the collection once more.
       renew: Effect.suspend(() =>
-        this.fenceIn(store) === fence ? this.#open(purpose === "migrate" ? "repair" : purpose) : Effect.void
+        this.fenceIn(store) === fence ? this.openFor(purpose === "migrate" ? "repair" : purpose) : Effect.void
       )
     }
     return { since, fence, isDropped: comparison.stored.history.droppedIn > before }
   }
 
-  #findings(opened: Opened, refused: ReadonlyArray<Verdict>, purpose: Purpose): Findings {
+  private findings(opened: Opened, refused: ReadonlyArray<Verdict>, purpose: Purpose): Findings {
     const { comparison, store, verdicts } = opened
-    const { fence, isDropped, since } = this.#rightToWrite(opened, purpose)
+    const { fence, isDropped, since } = this.rightToWrite(opened, purpose)
     const { own, stored } = comparison
-    const isComplete = own !== undefined && this.#historyAfterWrite(stored.history, own.number) === stored.history
+    const isComplete = own !== undefined && this.historyAfterWrite(stored.history, own.number) === stored.history
     // A dropped schema may come into use again, with migrations that change how its values are read.
     const live = verdicts.filter(({ number }) => !stored.history.dropped.includes(number))
     const readings = new Map(live.map(({ number, reading }) => [number, reading]))
@@ -418,7 +418,7 @@ export class Registration {
     const mismatches = [
       ...(stored.history.isDropping ? [beingDropped(this.name, stored.history)] : []),
       ...(isDropped ? [wasDropped(this.name)] : []),
-      ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
+      ...this.ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
       ...refused.map(({ mismatch }) => mismatch!),
       ...refusedUnused.map(({ report }) => mismatchOf(this.name, `${report}Nothing was read or written. ${advice}`))
     ]
@@ -437,7 +437,7 @@ export class Registration {
       mismatches,
       lackingMigrations: Effect.map(
         Effect.filter(verdicts, ({ lacksMigration, number }) =>
-          lacksMigration === undefined ? Effect.succeed(false) : this.#hasValueOf(comparison, number)
+          lacksMigration === undefined ? Effect.succeed(false) : this.hasValueOf(comparison, number)
         ),
         (found) => found.map(({ lacksMigration }) => lacksMigration!)
       ),
@@ -446,9 +446,9 @@ export class Registration {
     }
   }
 
-  #ambiguousMigrations(): ReadonlyArray<string> {
+  private ambiguousMigrations(): ReadonlyArray<string> {
     return this.migrations.flatMap(({ shape }, i) => {
-      const from = `${this.#label} has a migration from ${describe(shape)}`
+      const from = `${this.label} has a migration from ${describe(shape)}`
       if (isSame(shape, this.description.value!)) {
         return [
           `${from}, which is also its current Schema. The store could not tell old values from new ones. Nothing was read or written. Change the Schema too: rename the field whose meaning changes, or add a field`
@@ -465,7 +465,7 @@ export class Registration {
    * Returns the history as it must be once this process has written: with its migrations, and with its schema not
    * fenced off, retired or dropped. Returns the same object if nothing changes.
    */
-  #historyAfterWrite(history: Records.History, number: number): Records.History {
+  private historyAfterWrite(history: Records.History, number: number): Records.History {
     const added = this.migrations
       .filter(({ isBack }) => isBack !== true)
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
@@ -491,17 +491,17 @@ export class Registration {
     const { registered } = schemas
     // This attempt has registered the schema before. But that operation may have been undone, so the cell is checked.
     if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
-    const comparison = this.#compare(tx)
+    const comparison = this.compare(tx)
     const { history, records } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name, history)
     // Another process may have registered its schema since this one opened the collection.
-    for (const { dependsOnValues, mismatch, number } of this.#verdicts(comparison, schemas.purpose))
+    for (const { dependsOnValues, mismatch, number } of this.verdicts(comparison, schemas.purpose))
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
-    const { number } = own ?? (schemas.registered = this.#addRecord(tx, records))
-    const next = this.#historyAfterWrite(history, number)
+    const { number } = own ?? (schemas.registered = this.addRecord(tx, records))
+    const next = this.historyAfterWrite(history, number)
     if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
-    if (own !== undefined && this.#isCommitted(tx, own.key) && !isOlderThan(tx, schemas)) {
+    if (own !== undefined && this.isCommitted(tx, own.key) && !isOlderThan(tx, schemas)) {
       schemas.number = number
       schemas.registered = undefined
       schemas.fence.firstSchema = undefined
@@ -514,9 +514,9 @@ export class Registration {
    * or `migrate` has fenced it off.
    */
   isKeptOut(tx: TxView): boolean {
-    const comparison = this.#compare(tx)
+    const comparison = this.compare(tx)
     if (this.isAdopted || comparison.stored.history.isDropping || !comparison.isSameKind) return false
-    const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
+    const verdicts = comparison.stored.records.map((record) => this.verdictOn(comparison, record))
     const { fence } = comparison
     if (fence !== undefined && fence.isLifted !== true && !isSuccessor(comparison, verdicts, true)) return true
     return verdicts.some(({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true)
@@ -528,12 +528,12 @@ export class Registration {
     const droppedIn = raiseRevision(tx, this.name)
     const own = records.find(({ text }) => text === this.text)?.number
     const dropped = records.map(({ number }) => number).filter((number) => number !== own)
-    if (own === undefined) this.#addRecord(tx, records)
+    if (own === undefined) this.addRecord(tx, records)
     this.writeHistory(tx, { ...Records.noHistory, droppedIn, dropped })
     return droppedIn
   }
 
-  #addRecord(tx: TxView, records: ReadonlyArray<Records.SchemaRecord>) {
+  private addRecord(tx: TxView, records: ReadonlyArray<Records.SchemaRecord>) {
     const number = (records.at(-1)?.number ?? 0) + 1
     if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
     const key = Records.recordKey(this.name, number, this.part)
@@ -546,10 +546,10 @@ export class Registration {
    * Whether the schema's cell and the history are committed. If they are only writes of this transaction, a failure
    * would remove them. The schema's number must not be cached then.
    */
-  #isCommitted(tx: TxView, recordKey: Key): boolean {
+  private isCommitted(tx: TxView, recordKey: Key): boolean {
     // If a pending commit of this process writes the history, `versionOf` waits for its outcome.
-    tx.versionOf(this.#historyKey)
-    return tx.versionOf(recordKey) > 0 && !tx.determines(this.#historyKey)
+    tx.versionOf(this.historyKey)
+    return tx.versionOf(recordKey) > 0 && !tx.determines(this.historyKey)
   }
 
   // Reading ----------------------------------------------------------------------------------------------------------
@@ -573,19 +573,19 @@ export class Registration {
    */
   reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
     if (schemas.readings.has(number)) return schemas.readings.get(number)
-    const comparison = this.#compare(tx)
+    const comparison = this.compare(tx)
     const { history, records } = comparison.stored
     const record = records.find((each) => each.number === number)
     if (record === undefined) throw missingSchema(this.name, number)
     // This process's own schema has been dropped or retired since it was registered. Forgetting its number makes the
     // next write register it again.
     if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
-    const verdict = this.#verdictOn(comparison, record)
+    const verdict = this.verdictOn(comparison, record)
     const { mismatch, reading } = verdict
     if (mismatch !== undefined) throw mismatch
     if (tx.versionOf(record.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
     // These values need a migration that the store does not know yet, and only an opening records it.
-    if (comparison.unrecorded([verdict]).isInvisible && this.#options.mustMigrateFirst !== true)
+    if (comparison.unrecorded([verdict]).isInvisible && this.options.mustMigrateFirst !== true)
       reopen(tx, schemas.fence)
     schemas.readings.set(number, reading)
     return reading

@@ -96,7 +96,7 @@ class NewerReads {
   /** Whether this process has read any such value. Until then, writes skip all these checks. */
   isAny = false
   readonly origins = new WeakMap<object, Origin>()
-  readonly #byAttempt = new WeakMap<object, Map<Key, Sighting>>()
+  private readonly byAttempt = new WeakMap<object, Map<Key, Sighting>>()
 
   /** Records what a value of a newer schema was decoded to. */
   noteOrigin(decoded: unknown, origin: Origin): void {
@@ -108,15 +108,15 @@ class NewerReads {
   note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
     this.isAny = true
     partialReaders.add(tx.root)
-    const sightings = this.#byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
-    this.#byAttempt.set(tx.root, sightings)
+    const sightings = this.byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
+    this.byAttempt.set(tx.root, sightings)
     // A transaction that reads a value again may have copied it already.
     sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
   }
 
   /** What a transaction has seen, by key. `undefined` if that is nothing. */
   of(tx: TxView): Map<Key, Sighting> | undefined {
-    return this.isAny ? this.#byAttempt.get(tx.root) : undefined
+    return this.isAny ? this.byAttempt.get(tx.root) : undefined
   }
 
   /** Call this when a transaction removes the value of a key. Throws `StoreError` (`Undecodable`). */

@@ -56,11 +56,11 @@ interface Ancestor {
 class Builder {
   readonly references: Record<string, Representation> = {}
   isExact = true
-  readonly #runs: Checks
-  #nodes = 0
+  private readonly runs: Checks
+  private nodes = 0
 
   constructor(runs: Checks) {
-    this.#runs = runs
+    this.runs = runs
   }
 
   build(shape: Shape.Shape, path: ReadonlyArray<Ancestor>): Representation {
@@ -70,14 +70,14 @@ class Builder {
       target.isReferenced = true
       return { _tag: "Suspend", checks: [], thunk: { _tag: "Reference", $ref: target.name } }
     }
-    const self = { name: `part${this.#nodes++}`, isReferenced: false }
-    const representation = this.#node(shape, [...path, self])
+    const self = { name: `part${this.nodes++}`, isReferenced: false }
+    const representation = this.node(shape, [...path, self])
     if (!self.isReferenced) return representation
     this.references[self.name] = representation
     return { _tag: "Reference", $ref: self.name }
   }
 
-  #node(shape: Exclude<Shape.Shape, { t: "ref" }>, path: ReadonlyArray<Ancestor>): Representation {
+  private node(shape: Exclude<Shape.Shape, { t: "ref" }>, path: ReadonlyArray<Ancestor>): Representation {
     switch (shape.t) {
       case "coded": {
         if (isTime(shape)) return this.build({ ...shape.encoded, checks: [...shape.encoded.checks!, timeRange] }, path)
@@ -93,29 +93,29 @@ class Builder {
         }
         return { _tag: "Literal", literal: literalOf(shape.value), checks: [] }
       case "leaf":
-        return this.#leaf(shape.kind, this.#checks(shape.checks))
+        return this.leaf(shape.kind, this.checks(shape.checks))
       case "struct": {
         return {
           _tag: "Objects",
           propertySignatures: Object.entries(shape.fields).map(([name, field]) => ({
             name,
             isMutable: false,
-            ...this.#field(field, path)
+            ...this.field(field, path)
           })),
           indexSignatures: shape.index.map(([parameter, type]) => ({
             parameter: this.build(parameter, path),
             type: this.build(type, path)
           })),
-          checks: this.#checks(shape.checks)
+          checks: this.checks(shape.checks)
         }
       }
       case "array":
-        return { _tag: "Arrays", ...this.#elements(shape, path), checks: this.#checks(shape.checks) }
+        return { _tag: "Arrays", ...this.elements(shape, path), checks: this.checks(shape.checks) }
       case "union":
         return {
           _tag: "Union",
           types: withoutRepeats(shape.of, new Set()).map((type) => this.build(type, path)),
-          checks: this.#checks(shape.checks)
+          checks: this.checks(shape.checks)
         }
       case "declared": {
         const representation = representationOf(shape.id)
@@ -128,24 +128,24 @@ class Builder {
           _tag: "Declaration",
           representation,
           typeParameters: shape.of.map((type) => this.build(type, path)),
-          checks: this.#checks(shape.checks)
+          checks: this.checks(shape.checks)
         }
       }
     }
   }
 
-  #elements({ elements, isUniform, rest }: Shape.ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
+  private elements({ elements, isUniform, rest }: Shape.ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
     const built = rest.map((element) => this.build(element, path))
-    if (isUniform !== true) return { elements: elements.map((element) => this.#field(element, path)), rest: built }
+    if (isUniform !== true) return { elements: elements.map((element) => this.field(element, path)), rest: built }
     // `SchemaBinary` uses another layout if all elements are the same Schema object. So all elements refer to one
     // definition, as they did in the original.
-    const $ref = `part${this.#nodes++}`
+    const $ref = `part${this.nodes++}`
     this.references[$ref] = built[0]!
     const type: Representation = { _tag: "Reference", $ref }
     return { elements: elements.map(() => ({ isOptional: false, type })), rest: [type] }
   }
 
-  #leaf(kind: string, checks: ReadonlyArray<SchemaRepresentation.Check>): Representation {
+  private leaf(kind: string, checks: ReadonlyArray<SchemaRepresentation.Check>): Representation {
     // Of a template literal, only its text is stored, such as `user-${number}`. It is rebuilt as a plain string, which
     // accepts more.
     if (!kind.startsWith("template ")) return { _tag: kind, checks } as Keyword
@@ -153,7 +153,7 @@ class Builder {
     return { _tag: "String", checks }
   }
 
-  #field({ id, optional, shape }: Shape.Field, path: ReadonlyArray<Ancestor>) {
+  private field({ id, optional, shape }: Shape.Field, path: ReadonlyArray<Ancestor>) {
     return {
       isOptional: optional,
       type: this.build(shape, path),
@@ -161,10 +161,10 @@ class Builder {
     }
   }
 
-  #checks(texts: ReadonlyArray<string> = []): ReadonlyArray<SchemaRepresentation.Check> {
+  private checks(texts: ReadonlyArray<string> = []): ReadonlyArray<SchemaRepresentation.Check> {
     const width = texts.find((text) => text.startsWith(Shape.widthPrefix))
     const checks = texts.filter((text) => text !== width).map(representationOf)
-    const known = checks.filter(({ id }) => knownIds.has(id) && (this.#runs === "all" || !unboundedIds.has(id)))
+    const known = checks.filter(({ id }) => knownIds.has(id) && (this.runs === "all" || !unboundedIds.has(id)))
     if (known.length < checks.length) this.isExact = false
     // The fixed width of a number is stored among its checks. It decides the number's bytes, so it is restored as an
     // annotation.

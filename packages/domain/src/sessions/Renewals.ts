@@ -24,43 +24,43 @@ interface Options {
 }
 
 export class Renewals implements Heartbeats {
-  readonly #options: Options
-  readonly #periodMillis: number
-  /** When the last acknowledged heartbeat was sent. `#unanswered` has the times at which the later ones were sent. */
-  #acknowledgedMillis: number
-  #unanswered: Array<number> = []
+  private readonly options: Options
+  private readonly periodMillis: number
+  /** When the last acknowledged heartbeat was sent. `unanswered` has the times at which the later ones were sent. */
+  private acknowledgedMillis: number
+  private unanswered: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */
-  #wakeMillis: number
-  #blockedMillis = 0
+  private wakeMillis: number
+  private blockedMillis = 0
 
   constructor(options: Options) {
-    this.#options = options
-    this.#periodMillis = options.leaseMillis / 4
-    this.#acknowledgedMillis = options.sinceMillis
-    this.#wakeMillis = this.#now()
+    this.options = options
+    this.periodMillis = options.leaseMillis / 4
+    this.acknowledgedMillis = options.sinceMillis
+    this.wakeMillis = this.now()
   }
 
-  #now(): number {
-    return monotonicMillis(this.#options.clock)
+  private now(): number {
+    return monotonicMillis(this.options.clock)
   }
 
-  readonly isDue = (): boolean => this.#now() - this.#acknowledgedMillis >= this.#periodMillis
+  readonly isDue = (): boolean => this.now() - this.acknowledgedMillis >= this.periodMillis
 
   /** Whether no heartbeat was acknowledged for a lease. After a pause, that is so before `run` has noticed it. */
   isOverdue(): boolean {
-    return this.#now() - this.#acknowledgedMillis >= this.#options.leaseMillis
+    return this.now() - this.acknowledgedMillis >= this.options.leaseMillis
   }
 
   /** Returns the longest time for which the event loop has kept a heartbeat waiting, in milliseconds. */
   longestBlock(): number {
-    return Math.max(this.#blockedMillis, this.#now() - this.#wakeMillis)
+    return Math.max(this.blockedMillis, this.now() - this.wakeMillis)
   }
 
   /** When the lease is over, unless a heartbeat is acknowledged. */
-  #endMillis(): number {
-    const end = this.#acknowledgedMillis + this.#options.leaseMillis
-    if (!this.#options.asksAfterPause) return end
-    return Math.max(end, (this.#unanswered[0] ?? Number.POSITIVE_INFINITY) + this.#periodMillis)
+  private endMillis(): number {
+    const end = this.acknowledgedMillis + this.options.leaseMillis
+    if (!this.options.asksAfterPause) return end
+    return Math.max(end, (this.unanswered[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
   }
 
   /**
@@ -69,7 +69,7 @@ export class Renewals implements Heartbeats {
    */
   run<R>(
     heartbeat: Effect.Effect<boolean, never, R>,
-    firstMillis = this.#acknowledgedMillis + this.#periodMillis
+    firstMillis = this.acknowledgedMillis + this.periodMillis
   ): Effect.Effect<void, never, R> {
     return outsideTimeSlices(
       Effect.withFiber((fiber) => {
@@ -77,36 +77,36 @@ export class Renewals implements Heartbeats {
         const send = (sentMillis: number) =>
           Effect.map(heartbeat, (isAcknowledged) => {
             if (!isAcknowledged) return
-            this.#acknowledgedMillis = Math.max(this.#acknowledgedMillis, sentMillis)
-            this.#unanswered = this.#unanswered.filter((millis) => millis > sentMillis)
+            this.acknowledgedMillis = Math.max(this.acknowledgedMillis, sentMillis)
+            this.unanswered = this.unanswered.filter((millis) => millis > sentMillis)
             slices?.noteHeartbeat()
           })
         return Effect.acquireUseRelease(
           Effect.sync(() => slices?.protect(this)),
-          () => this.#repeat(send, firstMillis),
+          () => this.repeat(send, firstMillis),
           (unprotect) => Effect.sync(() => unprotect?.())
         )
       })
     )
   }
 
-  #repeat<R>(send: (sentMillis: number) => Effect.Effect<void, never, R>, firstMillis: number) {
+  private repeat<R>(send: (sentMillis: number) => Effect.Effect<void, never, R>, firstMillis: number) {
     return Effect.gen({ self: this }, function* () {
       for (let nextMillis = firstMillis; ;) {
-        const dueMillis = Math.min(nextMillis, this.#endMillis())
-        this.#blockedMillis = this.longestBlock()
-        this.#wakeMillis = Math.max(dueMillis, this.#now())
-        yield* Effect.sleep(Math.max(0, dueMillis - this.#now()))
-        this.#blockedMillis = this.longestBlock()
-        const now = this.#now()
+        const dueMillis = Math.min(nextMillis, this.endMillis())
+        this.blockedMillis = this.longestBlock()
+        this.wakeMillis = Math.max(dueMillis, this.now())
+        yield* Effect.sleep(Math.max(0, dueMillis - this.now()))
+        this.blockedMillis = this.longestBlock()
+        const now = this.now()
         // A timer may fire a little early. It still counts as due.
         const reached = Math.max(now, dueMillis)
-        this.#wakeMillis = Number.POSITIVE_INFINITY
-        if (reached >= this.#endMillis()) return
+        this.wakeMillis = Number.POSITIVE_INFINITY
+        if (reached >= this.endMillis()) return
         if (reached < nextMillis) continue
-        nextMillis = now + this.#periodMillis
-        this.#unanswered.push(now)
-        yield* Effect.forkChild(Effect.timeoutOption(send(now), this.#options.leaseMillis), { startImmediately: true })
+        nextMillis = now + this.periodMillis
+        this.unanswered.push(now)
+        yield* Effect.forkChild(Effect.timeoutOption(send(now), this.options.leaseMillis), { startImmediately: true })
       }
     })
   }

@@ -68,38 +68,38 @@ interface Look {
 }
 
 class SessionWatch {
-  readonly #engine: Engine
-  readonly #store: StoreKey<any>
+  private readonly engine: Engine
+  private readonly store: StoreKey<any>
   /** The sessions of this process. */
-  readonly #own = new Set<string>()
+  private readonly own = new Set<string>()
   /** Whether the process may need what other sessions hold. It ends when the store has no session. */
-  #isNeeded = false
+  private isNeeded = false
   /** Identifies the fiber that runs the rounds. */
-  #running: { readonly leaseMillis: number } | undefined
-  #last: Look | undefined
-  #hasSearched = false
+  private running: { readonly leaseMillis: number } | undefined
+  private last: Look | undefined
+  private hasSearched = false
 
   constructor(engine: Engine, store: StoreKey<any>) {
-    this.#engine = engine
-    this.#store = store
-    engine.dueWork.lastStep = this.#provided(Effect.ignore(this.#atClose()))
+    this.engine = engine
+    this.store = store
+    engine.dueWork.lastStep = this.provided(Effect.ignore(this.atClose()))
   }
 
   /** Watches until the scope of one of this process's sessions closes. */
   during(sid: string, leaseMillis: number): Effect.Effect<void, never, Scope.Scope> {
     return Effect.clockWith((clock) => {
-      this.#own.add(sid)
-      this.#start(leaseMillis, clock)
-      return Effect.addFinalizer(() => Effect.sync(() => this.#own.delete(sid)))
+      this.own.add(sid)
+      this.start(leaseMillis, clock)
+      return Effect.addFinalizer(() => Effect.sync(() => this.own.delete(sid)))
     })
   }
 
   /** Watches for as long as the store has any session. */
-  whileAnyExists(clock: Clock.Clock = this.#engine.clock): void {
-    this.#isNeeded = true
-    if (this.#running !== undefined) return
-    const lease = leaseOf(Context.get(this.#engine.context, Lease), undefined)
-    this.#start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
+  whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
+    this.isNeeded = true
+    if (this.running !== undefined) return
+    const lease = leaseOf(Context.get(this.engine.context, Lease), undefined)
+    this.start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
   }
 
   /**
@@ -110,47 +110,47 @@ class SessionWatch {
     return Effect.gen({ self: this }, function* () {
       const clock = yield* Clock.Clock
       // A `TestClock` would never end the wait.
-      if (isTestClock(clock) || holders.every((sid) => this.#own.has(sid))) return false
-      const { suspects } = this.#recentLook(clock) ?? (yield* this.#look())
+      if (isTestClock(clock) || holders.every((sid) => this.own.has(sid))) return false
+      const { suspects } = this.recentLook(clock) ?? (yield* this.look())
       const holding = suspects.filter(({ sid }) => holders.includes(sid))
       if (holding.length === 0) return false
       // A request sees only some of the holders. The others may be dead, too, and it should wait only once.
       const longestMillis = Math.max(...holding.map(({ leaseMillis }) => leaseMillis))
-      yield* this.#watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
+      yield* this.watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
       // Another process may have ended a holder, and not released its locks yet.
-      yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.#store, sid))
-      yield* this.#look()
+      yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.store, sid))
+      yield* this.look()
       return true
     })
   }
 
-  #provided(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
-    const shape = { capabilities: this.#engine.backend.capabilities, engine: this.#engine }
+  private provided(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
+    const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
     // The cast is right: the watch needs no service but the store.
-    return Effect.provideService(work, this.#store, shape) as Effect.Effect<void>
+    return Effect.provideService(work, this.store, shape) as Effect.Effect<void>
   }
 
   /** The shortest lease sets the pace of the rounds. */
-  #start(leaseMillis: number, clock: Clock.Clock): void {
-    if (this.#running !== undefined && this.#running.leaseMillis <= leaseMillis) return
-    this.#running = { leaseMillis }
-    const rounds = inBackground(outsideTimeSlices(this.#provided(this.#rounds(this.#running))))
-    this.#engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
+  private start(leaseMillis: number, clock: Clock.Clock): void {
+    if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
+    this.running = { leaseMillis }
+    const rounds = inBackground(outsideTimeSlices(this.provided(this.rounds(this.running))))
+    this.engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
   }
 
-  #rounds(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
+  private rounds(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
     return Effect.gen({ self: this }, function* () {
       const observer = new HeartbeatObserver(run.leaseMillis)
-      const [removeFor, cleanUpFor] = [oneFiberPerUser(this.#fork), oneFiberPerUser(this.#fork)]
-      const isWanted = () => this.#running === run && (this.#isNeeded || this.#own.size > 0)
+      const [removeFor, cleanUpFor] = [oneFiberPerUser(this.fork), oneFiberPerUser(this.fork)]
+      const isWanted = () => this.running === run && (this.isNeeded || this.own.size > 0)
       for (let round = 0; isWanted(); round++) {
         yield* Effect.sleep(run.leaseMillis / 4)
-        if (!isWanted() || this.#engine.isClosing) break
+        if (!isWanted() || this.engine.isClosing) break
         // A caller may need the watch anew during the read, for a session that the read does not see.
-        const wasNeeded = this.#isNeeded
-        this.#isNeeded = false
-        const look = yield* Effect.orElseSucceed(this.#look(), () => undefined)
-        this.#isNeeded ||= wasNeeded && look?.sessions.size !== 0
+        const wasNeeded = this.isNeeded
+        this.isNeeded = false
+        const look = yield* Effect.orElseSucceed(this.look(), () => undefined)
+        this.isNeeded ||= wasNeeded && look?.sessions.size !== 0
         if (look === undefined) {
           observer.readFailed()
           continue
@@ -158,31 +158,31 @@ class SessionWatch {
         const seen = Array.from(look.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
         const expired = observer.observe(look.atMillis, look.version, seen)
         for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
-          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.#store, sid, count)), {
+          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.store, sid, count)), {
             concurrency: maxSuspects
           })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
-        if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.#searchLeftovers(look, cleanUpFor))
+        if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
       }
-      if (this.#running === run) this.#running = undefined
+      if (this.running === run) this.running = undefined
     })
   }
 
-  readonly #fork = (work: Effect.Effect<void, never, any>): void => this.#engine.fork(this.#provided(work))
+  private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.provided(work))
 
-  #recentLook(clock: Clock.Clock): Look | undefined {
-    const maxAgeMillis = (this.#running?.leaseMillis ?? 0) / 2
-    return this.#last && monotonicMillis(clock) - this.#last.atMillis < maxAgeMillis ? this.#last : undefined
+  private recentLook(clock: Clock.Clock): Look | undefined {
+    const maxAgeMillis = (this.running?.leaseMillis ?? 0) / 2
+    return this.last && monotonicMillis(clock) - this.last.atMillis < maxAgeMillis ? this.last : undefined
   }
 
-  #look(): Effect.Effect<Look, StoreError> {
+  private look(): Effect.Effect<Look, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const engine = this.#engine
+      const engine = this.engine
       const clock = yield* Clock.Clock
       const wanted = [heartbeats, exists].map((prefix) => Cells.rangeOf(prefix, engine.user))
       // The first read of a short process often finds a store without sessions. It then needs no second one.
-      const leftovers = (this.#last?.sessions.size ?? 0) === 0 ? this.#leftoverRanges([], engine.nowMillis(clock)) : []
+      const leftovers = (this.last?.sessions.size ?? 0) === 0 ? this.leftoverRanges([], engine.nowMillis(clock)) : []
       const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: [...wanted, ...leftovers] })
       const mayHaveLeftovers = leftovers.length === 0 || ranges.slice(wanted.length).some(({ length }) => length > 0)
       engine.noticeEpoch(version)
@@ -191,23 +191,23 @@ class SessionWatch {
       const leases = new Map(withSids(ranges[1]!, exists).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
       const all = withSids(ranges[0]!, heartbeats).map(({ sid, value }): Seen => {
         const { atMillis: sentMillis = now, count = -1 } = Cells.decodeHeartbeat(value) ?? {}
-        const leaseMillis = leases.get(sid) ?? this.#running?.leaseMillis ?? defaultLeaseMillis
-        const before = this.#last?.sessions.get(sid) ?? { heartbeat: count, aliveMillis: Number.NEGATIVE_INFINITY }
-        const aliveMillis = before.heartbeat === count ? before.aliveMillis : this.#last!.atMillis
+        const leaseMillis = leases.get(sid) ?? this.running?.leaseMillis ?? defaultLeaseMillis
+        const before = this.last?.sessions.get(sid) ?? { heartbeat: count, aliveMillis: Number.NEGATIVE_INFINITY }
+        const aliveMillis = before.heartbeat === count ? before.aliveMillis : this.last!.atMillis
         // A heartbeat lies in the future if the clock has gone back since.
         return { sid, heartbeat: count, leaseMillis, aliveMillis, silentMillis: Math.abs(now - sentMillis) }
       })
       // If the store has no clock, a living process with a wrong one always looks silent. But its heartbeat changes.
       const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
-        Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.#own.has(sid)
+        Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.own.has(sid)
       const sessions = new Map(all.map((each) => [each.sid, each]))
-      return (this.#last = { atMillis, version, sessions, suspects: all.filter(isSuspect), mayHaveLeftovers })
+      return (this.last = { atMillis, version, sessions, suspects: all.filter(isSuspect), mayHaveLeftovers })
     })
   }
 
   /** The cleanup actions between those of some sessions, and the reminders that are due. */
-  #leftoverRanges(sids: ReadonlyArray<string>, nowMillis: number): ReadonlyArray<Range> {
-    const { user } = this.#engine
+  private leftoverRanges(sids: ReadonlyArray<string>, nowMillis: number): ReadonlyArray<Range> {
+    const { user } = this.engine
     const reminders = user === undefined ? [ReminderCells.dueAt(nowMillis, 1)] : []
     return [...orphanRanges(Cells.rangeOf(cleanup, user), sids), ...reminders]
   }
@@ -216,40 +216,43 @@ class SessionWatch {
    * Looks for what other processes have left undone, in one read. One may have died after it removed a session, and
    * before it ran the cleanup. Or it has not lived until the time of its reminder.
    */
-  #searchLeftovers({ mayHaveLeftovers, sessions }: Look, forUser?: ForUser<any>): Effect.Effect<void, StoreError, any> {
+  private searchLeftovers(
+    { mayHaveLeftovers, sessions }: Look,
+    forUser?: ForUser<any>
+  ): Effect.Effect<void, StoreError, any> {
     if (!mayHaveLeftovers) return Effect.void
     return Effect.gen({ self: this }, function* () {
-      const engine = this.#engine
+      const engine = this.engine
       const clock = yield* Clock.Clock
       const now = engine.nowMillis(clock)
       const { ranges } = yield* engine.backend.read({
         keys: [],
-        ranges: this.#leftoverRanges([...sessions.keys()], now)
+        ranges: this.leftoverRanges([...sessions.keys()], now)
       })
       const isAnyBelow = (prefix: Key) => ranges.flat().some(({ key }) => key.startsWith(prefix))
-      if (isAnyBelow(cleanup)) yield* cleanUpOrphans(this.#store, Cells.rangeOf(cleanup, engine.user), forUser)
-      this.#hasSearched = true
+      if (isAnyBelow(cleanup)) yield* cleanUpOrphans(this.store, Cells.rangeOf(cleanup, engine.user), forUser)
+      this.hasSearched = true
       if (!isAnyBelow(shared.reminders)) return
-      if (engine.isClosing) yield* handlingReminders(this.#store).step
-      else engine.dueWork.schedule(handlingReminders(this.#store), now, clock, "foreignWrite")
+      if (engine.isClosing) yield* handlingReminders(this.store).step
+      else engine.dueWork.schedule(handlingReminders(this.store), now, clock, "foreignWrite")
     })
   }
 
-  #watchAll(suspects: ReadonlyArray<Suspect>, maxMillis: (suspect: Suspect) => number) {
-    const watch = (suspect: Suspect) => watchSuspect(this.#store, suspect, maxMillis(suspect))
+  private watchAll(suspects: ReadonlyArray<Suspect>, maxMillis: (suspect: Suspect) => number) {
+    const watch = (suspect: Suspect) => watchSuspect(this.store, suspect, maxMillis(suspect))
     return Effect.forEach(suspects.slice(0, maxSuspects), watch, { concurrency: "unbounded", discard: true })
   }
 
   /** Costs nothing if the rounds have run, and have seen no suspect. */
-  #atClose(): Effect.Effect<void, unknown, any> {
+  private atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
-      const { grace } = this.#engine
+      const { grace } = this.engine
       const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
-      const look = this.#last ?? (yield* briefly(this.#look()))
+      const look = this.last ?? (yield* briefly(this.look()))
       if (look === undefined || grace.isOver) return
-      const search = this.#hasSearched ? Effect.void : briefly(this.#searchLeftovers(look))
+      const search = this.hasSearched ? Effect.void : briefly(this.searchLeftovers(look))
       const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
-      const watch = Effect.timeout(this.#watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
+      const watch = Effect.timeout(this.watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
       yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })
     })
   }

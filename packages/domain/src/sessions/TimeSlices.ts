@@ -46,84 +46,84 @@ export interface Heartbeats {
 }
 
 export class TimeSlices {
-  readonly #loop: EventLoop
-  readonly #heartbeats = new Set<Heartbeats>()
+  private readonly loop: EventLoop
+  private readonly heartbeats = new Set<Heartbeats>()
   /** The handlers that wait for their start, and those that wait to go on. */
-  readonly #starts: Array<Task> = []
-  readonly #resumptions: Array<Task> = []
+  private readonly starts: Array<Task> = []
+  private readonly resumptions: Array<Task> = []
   /** The present slice, from when a handler first ran in it. */
-  #slice: { readonly beganMillis: number } | undefined
+  private slice: { readonly beganMillis: number } | undefined
   /** Set while the handlers wait for a heartbeat. Cancels the time limit of that wait. */
-  #endHold: (() => void) | undefined
-  #isStartNext = false
+  private endHold: (() => void) | undefined
+  private isStartNext = false
 
   constructor(loop: EventLoop) {
-    this.#loop = loop
+    this.loop = loop
   }
 
   /** Lets handlers wait for these heartbeats. The returned function ends that. */
   protect(heartbeats: Heartbeats): () => void {
-    this.#heartbeats.add(heartbeats)
+    this.heartbeats.add(heartbeats)
     return () => {
-      this.#heartbeats.delete(heartbeats)
+      this.heartbeats.delete(heartbeats)
       this.noteHeartbeat()
     }
   }
 
   /** Call this when a heartbeat was acknowledged. */
   noteHeartbeat(): void {
-    if (this.#endHold === undefined || this.#isHeartbeatDue()) return
-    this.#endHold()
+    if (this.endHold === undefined || this.isHeartbeatDue()) return
+    this.endHold()
     // The caller is the fiber of a heartbeat, which must not run the handlers.
-    this.#endHold = () => {}
-    const hold = this.#endHold
-    this.#loop.afterIteration(() => {
-      if (this.#endHold === hold) this.#release()
+    this.endHold = () => {}
+    const hold = this.endHold
+    this.loop.afterIteration(() => {
+      if (this.endHold === hold) this.release()
     })
   }
 
   /** Whether a handler that wants to run now must wait. If not, the slice has begun. */
   mustWait(): boolean {
-    if (this.#endHold !== undefined) return true
-    const now = this.#loop.nowMillis()
-    if (this.#slice !== undefined) return now - this.#slice.beganMillis > longSliceMillis
-    this.#slice = { beganMillis: now }
-    this.#endSliceLater()
+    if (this.endHold !== undefined) return true
+    const now = this.loop.nowMillis()
+    if (this.slice !== undefined) return now - this.slice.beganMillis > longSliceMillis
+    this.slice = { beganMillis: now }
+    this.endSliceLater()
     return false
   }
 
   /** Like `mustWait`, for a handler that has not started. Handlers start in their order. */
   mustWaitToStart(): boolean {
-    return this.mustWait() || this.#starts.length > 0
+    return this.mustWait() || this.starts.length > 0
   }
 
   startLater(task: Task): void {
-    this.#enqueue(this.#starts, task)
+    this.enqueue(this.starts, task)
   }
 
   resumeLater(task: Task): void {
-    this.#enqueue(this.#resumptions, task)
+    this.enqueue(this.resumptions, task)
   }
 
-  #enqueue(queue: Array<Task>, task: Task): void {
+  private enqueue(queue: Array<Task>, task: Task): void {
     // The fake timers of a test may have dropped the task that ends this slice. All handlers would then wait for ever.
-    if (queue.push(task) === 1) this.#endSliceLater()
+    if (queue.push(task) === 1) this.endSliceLater()
   }
 
-  #isHeartbeatDue(): boolean {
-    return [...this.#heartbeats].some(({ isDue }) => isDue())
+  private isHeartbeatDue(): boolean {
+    return [...this.heartbeats].some(({ isDue }) => isDue())
   }
 
-  #endSliceLater(): void {
-    const slice = this.#slice
-    this.#loop.afterIteration(() => {
-      if (slice === undefined || slice !== this.#slice) return
-      this.#slice = undefined
-      const millis = this.#loop.nowMillis() - slice.beganMillis
+  private endSliceLater(): void {
+    const slice = this.slice
+    this.loop.afterIteration(() => {
+      if (slice === undefined || slice !== this.slice) return
+      this.slice = undefined
+      const millis = this.loop.nowMillis() - slice.beganMillis
       // The heartbeat may get no response: the store is away, or a waiting handler has the connection that it needs.
       // So the handlers wait only for as long as the slice has taken.
-      if (millis > longSliceMillis && this.#isHeartbeatDue()) this.#endHold = this.#loop.after(millis, this.#release)
-      else this.#release()
+      if (millis > longSliceMillis && this.isHeartbeatDue()) this.endHold = this.loop.after(millis, this.release)
+      else this.release()
     })
   }
 
@@ -131,12 +131,12 @@ export class TimeSlices {
    * Runs waiting handlers until the slice is long. Those that have started come first, so that their jobs end and their
    * time limits don't pass. But if one of them has used up a slice, the next slice begins with a start.
    */
-  readonly #release = (): void => {
-    this.#endHold = undefined
-    const [starts, resumptions] = [this.#starts, this.#resumptions]
+  private readonly release = (): void => {
+    this.endHold = undefined
+    const [starts, resumptions] = [this.starts, this.resumptions]
     for (let isFirst = true; starts.length + resumptions.length > 0 && !this.mustWait(); isFirst = false) {
-      const isStart = starts.length > 0 && (resumptions.length === 0 || (isFirst && this.#isStartNext))
-      this.#isStartNext = !isStart
+      const isStart = starts.length > 0 && (resumptions.length === 0 || (isFirst && this.isStartNext))
+      this.isStartNext = !isStart
       ;(isStart ? starts : resumptions).shift()!()
     }
   }
@@ -175,15 +175,15 @@ class HandlerScheduler implements Scheduler.Scheduler {
   static readonly is = typeId(this, "HandlerScheduler")
   readonly executionMode = "async"
   readonly inner: Scheduler.Scheduler
-  readonly #slices: TimeSlices
-  #newestFiberId: number
+  private readonly slices: TimeSlices
+  private newestFiberId: number
   /** Whether `shouldYield` has just stopped a fiber. The next task that is scheduled continues it. */
-  #hasStopped = false
+  private hasStopped = false
 
   constructor(slices: TimeSlices, fiber: AnyFiber) {
     this.inner = fiber.cache.scheduler
-    this.#slices = slices
-    this.#newestFiberId = fiber.id
+    this.slices = slices
+    this.newestFiberId = fiber.id
   }
 
   shouldYield(fiber: AnyFiber): boolean {
@@ -191,9 +191,9 @@ class HandlerScheduler implements Scheduler.Scheduler {
     // parent may rely on `startImmediately`. Nor is one that was interrupted: until its finalizers have run, it would be
     // given items that it never passes on.
     if (fiber.currentOpCount === 1) {
-      if (fiber.id > this.#newestFiberId) this.#newestFiberId = fiber.id
-      else if (!isInterrupted(fiber) && this.#slices.mustWait()) {
-        this.#hasStopped = true
+      if (fiber.id > this.newestFiberId) this.newestFiberId = fiber.id
+      else if (!isInterrupted(fiber) && this.slices.mustWait()) {
+        this.hasStopped = true
         return true
       }
     }
@@ -201,11 +201,11 @@ class HandlerScheduler implements Scheduler.Scheduler {
   }
 
   makeDispatcher(): Scheduler.SchedulerDispatcher {
-    const [inner, slices] = [this.inner.makeDispatcher(), this.#slices]
+    const [inner, slices] = [this.inner.makeDispatcher(), this.slices]
     return {
       scheduleTask: (task, priority) => {
-        const hasStopped = this.#hasStopped
-        this.#hasStopped = false
+        const hasStopped = this.hasStopped
+        this.hasStopped = false
         if (hasStopped) slices.resumeLater(task)
         else inner.scheduleTask(() => (slices.mustWait() ? slices.resumeLater(task) : task()), priority)
       },

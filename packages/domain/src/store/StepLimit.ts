@@ -12,28 +12,28 @@ const successesToGrow = 2
 
 /** How many items the next step may handle. */
 export class StepLimit {
-  readonly #most: number
-  #limit: number
-  #successes = 0
+  private readonly most: number
+  private limit: number
+  private successes = 0
 
   constructor(most: number) {
-    this.#most = most
-    this.#limit = most
+    this.most = most
+    this.limit = most
   }
 
   /** Runs a step. If the store refuses it as too large, runs it again with a quarter of the items, down to one. */
   run<A, E, R>(step: (limit: number) => Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.suspend(() => {
-      const limit = this.#limit
+      const limit = this.limit
       return Effect.matchEffect(step(limit), {
         onSuccess: (result) => {
-          if (++this.#successes % successesToGrow === 0) this.#limit = Math.min(this.#most, 2 * this.#limit)
+          if (++this.successes % successesToGrow === 0) this.limit = Math.min(this.most, 2 * this.limit)
           return Effect.succeed(result)
         },
         onFailure: (error) => {
           if (!(StoreError.is(error) && isTooLarge(error) && limit > 1)) return Effect.fail(error)
-          this.#limit = Math.ceil(limit / 4)
-          this.#successes = 0
+          this.limit = Math.ceil(limit / 4)
+          this.successes = 0
           return this.run(step)
         }
       })

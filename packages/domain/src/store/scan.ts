@@ -205,35 +205,35 @@ class KnownChanges {
   version: Version
   /** Why no further change will be known. */
   error: StoreError | undefined = undefined
-  readonly #onChange: (change: KeyChange) => void
-  readonly #updated = Latch.makeUnsafe()
+  private readonly onChange: (change: KeyChange) => void
+  private readonly updated = Latch.makeUnsafe()
 
   constructor(version: Version, onChange: (change: KeyChange) => void) {
     this.version = version
-    this.#onChange = onChange
+    this.onChange = onChange
   }
 
   /** Receives the changes of ranges until the scope closes. */
   follow(backend: Reads, ranges: ReadonlyArray<KeySpan>) {
     const changes = backend.changes({ from: this.version, ranges, values: true, progress: true })
-    return Stream.runForEachArray(changes, (all) => Effect.sync(() => all.forEach((change) => this.#add(change)))).pipe(
-      Effect.catch((error) => Effect.sync(() => this.#fail(error))),
+    return Stream.runForEachArray(changes, (all) => Effect.sync(() => all.forEach((change) => this.add(change)))).pipe(
+      Effect.catch((error) => Effect.sync(() => this.fail(error))),
       Effect.forkScoped
     )
   }
 
-  #add(change: Change): void {
+  private add(change: Change): void {
     // After a gap, some changes are unknown. Later ones must not raise `version` as if all were known.
     if (this.error !== undefined) return
-    if (change._tag === "Gap") return this.#fail(tooSlow)
-    if (change._tag === "Commit") change.changes.forEach(this.#onChange)
+    if (change._tag === "Gap") return this.fail(tooSlow)
+    if (change._tag === "Commit") change.changes.forEach(this.onChange)
     this.version = change.version
-    this.#updated.openUnsafe()
+    this.updated.openUnsafe()
   }
 
-  #fail(error: StoreError): void {
+  private fail(error: StoreError): void {
     this.error = error
-    this.#updated.openUnsafe()
+    this.updated.openUnsafe()
   }
 
   /** Waits until all changes up to `version` are known. */
@@ -241,8 +241,8 @@ class KnownChanges {
     return Effect.suspend(() => {
       if (version <= this.version) return Effect.void
       if (this.error !== undefined) return Effect.fail(this.error)
-      this.#updated.closeUnsafe()
-      return Effect.andThen(this.#updated.await, this.waitUntilKnown(version))
+      this.updated.closeUnsafe()
+      return Effect.andThen(this.updated.await, this.waitUntilKnown(version))
     })
   }
 }

@@ -15,12 +15,12 @@ export class Servers {
   readonly silent = new Set<string>()
   /** The commits that all stores have accepted. */
   commits = 0
-  readonly #stores = new Map<string, Backend["Service"]>()
-  readonly #commitMillis: number
+  private readonly stores = new Map<string, Backend["Service"]>()
+  private readonly commitMillis: number
 
   /** A store does one commit after the other, each in `commitMillis`. */
   constructor(commitMillis = 0) {
-    this.#commitMillis = commitMillis
+    this.commitMillis = commitMillis
   }
 
   layer(name: string): Layer.Layer<Backend, StoreError> {
@@ -29,14 +29,14 @@ export class Servers {
       Effect.suspend(() =>
         this.down.has(name)
           ? Effect.fail(isDown(name))
-          : Effect.succeed(this.#stores.get(name) ?? this.#stores.set(name, this.#make(name)).get(name)!)
+          : Effect.succeed(this.stores.get(name) ?? this.stores.set(name, this.make(name)).get(name)!)
       )
     )
   }
 
   /** Empties a store, which comes back in a new epoch, as a dropped store of PostgreSQL does. */
   drop(name: string): Effect.Effect<void, StoreError> {
-    const store = this.#stores.get(name)!
+    const store = this.stores.get(name)!
     return Effect.gen(function* () {
       const { version: base } = yield* store.read({ keys: [], ranges: [] })
       const writer = yield* DirectWriter.make(store)
@@ -52,7 +52,7 @@ export class Servers {
     return Shards
   }
 
-  #make(name: string): Backend["Service"] {
+  private make(name: string): Backend["Service"] {
     const store = MemoryBackend.make()
     const mutex = Semaphore.makeUnsafe(1)
     const reachable: Effect.Effect<void, StoreError> = Effect.suspend(() => {
@@ -61,7 +61,7 @@ export class Servers {
     })
     const commit = (request: CommitRequest) =>
       Effect.map(
-        this.#commitMillis > 0 ? Effect.delay(store.commit([request]), this.#commitMillis) : store.commit([request]),
+        this.commitMillis > 0 ? Effect.delay(store.commit([request]), this.commitMillis) : store.commit([request]),
         ([reply]) => {
           if (reply!._tag === "Committed") this.commits++
           return reply!

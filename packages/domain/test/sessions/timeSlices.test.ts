@@ -23,8 +23,8 @@ const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 class World {
   readonly sim = new Sim()
   readonly warnings: Array<unknown> = []
-  readonly #server = MemoryBackend.make()
-  readonly #heartbeats: Array<number> = []
+  private readonly server = MemoryBackend.make()
+  private readonly heartbeats: Array<number> = []
   roundTripMillis = 2
 
   readonly compute = (millis = 1_000) => Effect.sync(() => void (this.sim.elapsedMillis += millis))
@@ -32,15 +32,15 @@ class World {
   readonly open = Effect.suspend(() => {
     const oneWay = Effect.suspend(() => Effect.sleep(this.roundTripMillis / 2))
     const commit: Backend["Service"]["commit"] = (requests) => {
-      if (requests.some(({ writes }) => isHeartbeat(writes))) this.#heartbeats.push(this.sim.elapsedMillis)
-      return this.#server.commit(requests)
+      if (requests.some(({ writes }) => isHeartbeat(writes))) this.heartbeats.push(this.sim.elapsedMillis)
+      return this.server.commit(requests)
     }
-    return FarStore.openProcess(FarStore.remote({ ...this.#server, commit }, { there: oneWay, back: oneWay }))
+    return FarStore.openProcess(FarStore.remote({ ...this.server, commit }, { there: oneWay, back: oneWay }))
   })
 
   /** The longest time in which the store has got no heartbeat. */
   longestSilence(): number {
-    const times = [...this.#heartbeats, this.sim.elapsedMillis]
+    const times = [...this.heartbeats, this.sim.elapsedMillis]
     return Math.max(...times.slice(1).map((time, i) => time - times[i]!))
   }
 

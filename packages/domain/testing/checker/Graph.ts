@@ -25,62 +25,62 @@ export interface Edge {
 
 /** Add all edges, then call `freeze` once before you call the methods that search. */
 export class Graph {
-  readonly #sources: Array<number> = []
-  readonly #targets: Array<number> = []
-  readonly #kinds: Array<number> = []
-  readonly #keyIndexes: Array<number> = []
-  #nodes: number
-  #firstEdges: Int32Array = new Int32Array(0)
-  #edgesBySource: Int32Array = new Int32Array(0)
+  private readonly sources: Array<number> = []
+  private readonly targets: Array<number> = []
+  private readonly kinds: Array<number> = []
+  private readonly keyIndexes: Array<number> = []
+  private nodes: number
+  private firstEdges: Int32Array = new Int32Array(0)
+  private edgesBySource: Int32Array = new Int32Array(0)
 
   constructor(nodes: number) {
-    this.#nodes = nodes
+    this.nodes = nodes
   }
 
   addNode(): number {
-    return this.#nodes++
+    return this.nodes++
   }
 
   /** Adds an edge. Ignores an edge from a node to itself, because no transaction precedes itself. */
   addEdge(from: number, to: number, kind: number, keyIndex: number): void {
     if (from === to) return
-    this.#sources.push(from)
-    this.#targets.push(to)
-    this.#kinds.push(kind)
-    this.#keyIndexes.push(keyIndex)
+    this.sources.push(from)
+    this.targets.push(to)
+    this.kinds.push(kind)
+    this.keyIndexes.push(keyIndex)
   }
 
   get edges(): number {
-    return this.#sources.length
+    return this.sources.length
   }
 
   edge(e: number): Edge {
-    return { from: this.#sources[e]!, to: this.#targets[e]!, kind: this.#kinds[e]!, keyIndex: this.#keyIndexes[e]! }
+    return { from: this.sources[e]!, to: this.targets[e]!, kind: this.kinds[e]!, keyIndex: this.keyIndexes[e]! }
   }
 
   /** Sorts the edges by source. */
   freeze(): void {
-    const firstEdges = new Int32Array(this.#nodes + 1)
-    for (const from of this.#sources) firstEdges[from + 1]!++
-    for (let i = 0; i < this.#nodes; i++) firstEdges[i + 1]! += firstEdges[i]!
+    const firstEdges = new Int32Array(this.nodes + 1)
+    for (const from of this.sources) firstEdges[from + 1]!++
+    for (let i = 0; i < this.nodes; i++) firstEdges[i + 1]! += firstEdges[i]!
     const next = firstEdges.slice()
-    const edges = new Int32Array(this.#sources.length)
-    for (let e = 0; e < this.#sources.length; e++) edges[next[this.#sources[e]!]!++] = e
-    this.#firstEdges = firstEdges
-    this.#edgesBySource = edges
+    const edges = new Int32Array(this.sources.length)
+    for (let e = 0; e < this.sources.length; e++) edges[next[this.sources[e]!]!++] = e
+    this.firstEdges = firstEdges
+    this.edgesBySource = edges
   }
 
   /** Returns the edges that leave a node. */
   edgesFrom(node: number): Int32Array {
-    return this.#edgesBySource.subarray(this.#firstEdges[node]!, this.#firstEdges[node + 1]!)
+    return this.edgesBySource.subarray(this.firstEdges[node]!, this.firstEdges[node + 1]!)
   }
 
   /** Returns the components with more than one node. */
   components(): ReadonlyArray<ReadonlyArray<number>> {
-    const n = this.#nodes
+    const n = this.nodes
     const order = new Int32Array(n).fill(-1)
     const low = new Int32Array(n)
-    const nextEdge = this.#firstEdges.slice(0, n)
+    const nextEdge = this.firstEdges.slice(0, n)
     const onStack = new Uint8Array(n)
     const stack: Array<number> = []
     const path: Array<number> = []
@@ -97,8 +97,8 @@ export class Graph {
       visit(root)
       while (path.length > 0) {
         const node = path[path.length - 1]!
-        if (nextEdge[node]! < this.#firstEdges[node + 1]!) {
-          const to = this.#targets[this.#edgesBySource[nextEdge[node]!++]!]!
+        if (nextEdge[node]! < this.firstEdges[node + 1]!) {
+          const to = this.targets[this.edgesBySource[nextEdge[node]!++]!]!
           if (order[to] === -1) visit(to)
           else if (onStack[to] === 1) low[node] = Math.min(low[node]!, order[to]!)
           continue
@@ -133,24 +133,24 @@ export class Graph {
     for (let i = 0; i < queue.length && budget.visits > 0; i++) {
       budget.visits--
       for (const e of this.edgesFrom(queue[i]!)) {
-        if ((this.#kinds[e]! & mask) === 0) continue
-        const next = this.#targets[e]!
+        if ((this.kinds[e]! & mask) === 0) continue
+        const next = this.targets[e]!
         if (!members.has(next) || incomingEdges.has(next)) continue
         incomingEdges.set(next, e)
-        if (next === to) return this.#trace(incomingEdges, from, to)
+        if (next === to) return this.trace(incomingEdges, from, to)
         if (next !== from) queue.push(next)
       }
     }
     return undefined
   }
 
-  #trace(incomingEdges: ReadonlyMap<number, number>, from: number, to: number): ReadonlyArray<number> {
+  private trace(incomingEdges: ReadonlyMap<number, number>, from: number, to: number): ReadonlyArray<number> {
     const path: Array<number> = []
     let node = to
     do {
       const e = incomingEdges.get(node)!
       path.push(e)
-      node = this.#sources[e]!
+      node = this.sources[e]!
     } while (node !== from)
     return path.reverse()
   }

@@ -121,61 +121,61 @@ export class Model {
   /** By key, in the order of their first write. Kinds without keys get numbers. */
   readonly entries = new Map<string, Entry>()
   /** The versions under which something was written, in the order of their first write. */
-  readonly #written = new Set<Version>()
+  private readonly written = new Set<Version>()
   /** The versions of which `migrate` has left no value. */
-  readonly #retired = new Set<Version>()
+  private readonly retired = new Set<Version>()
   /** The releases whose migrations the store must remember. */
   readonly writers = new Set<Release>()
   /** The releases that have called `migrate`. */
-  readonly #migrators = new Set<Release>()
+  private readonly migrators = new Set<Release>()
   /** Whether only `migrate` runs migrations, so that a release can't use the collection before it. */
-  readonly #mustMigrateFirst: boolean
+  private readonly mustMigrateFirst: boolean
 
   constructor(mustMigrateFirst = false) {
-    this.#mustMigrateFirst = mustMigrateFirst
+    this.mustMigrateFirst = mustMigrateFirst
   }
 
   hasWritten({ version }: Release): boolean {
-    return this.#written.has(version) && !this.#retired.has(version)
+    return this.written.has(version) && !this.retired.has(version)
   }
 
   noteWrite(release: Release): void {
-    this.#written.add(release.version)
-    this.#retired.delete(release.version)
+    this.written.add(release.version)
+    this.retired.delete(release.version)
     this.writers.add(release)
   }
 
   /** Whether the release must be able to use the collection. Otherwise any operation may fail with `SchemaMismatch`. */
   admits(release: Release, isToMigrate = false): boolean {
     // The indexes of a tuple space have the fields of the new Schema, so an old process can't search them.
-    if (this.#mustMigrateFirst && this.#mayBeFenced(release)) return false
+    if (this.mustMigrateFirst && this.mayBeFenced(release)) return false
     const own = release.version
-    const written = [...this.#written]
+    const written = [...this.written]
     return written.every((version, position) => {
       if (version.number > own.number) {
         // A rollback, or an old process that is still running.
         const wasFirst = written.slice(0, position).includes(own)
-        return (wasFirst && !this.#mayBeRetired(own)) || between(own, version).every(isAllowed)
+        return (wasFirst && !this.mayBeRetired(own)) || between(own, version).every(isAllowed)
       }
       if (version.era === own.era) return between(version, own).every(isAllowed)
-      const isConverted = migrationFor(release, version) !== undefined && (isToMigrate || !this.#mustMigrateFirst)
-      return isConverted || this.#retired.has(version)
+      const isConverted = migrationFor(release, version) !== undefined && (isToMigrate || !this.mustMigrateFirst)
+      return isConverted || this.retired.has(version)
     })
   }
 
   /** Whether the release must be able to write. */
   admitsWrites(release: Release, isToMigrate = false): boolean {
-    return this.admits(release, isToMigrate) && !this.#mayBeFenced(release)
+    return this.admits(release, isToMigrate) && !this.mayBeFenced(release)
   }
 
   /** `migrate` of an earlier version may retire a version, which must then fit the later ones anew. */
-  #mayBeRetired({ number }: Version): boolean {
-    return [...this.#migrators].some(({ version }) => version.number < number)
+  private mayBeRetired({ number }: Version): boolean {
+    return [...this.migrators].some(({ version }) => version.number < number)
   }
 
   /** `migrate` fences off the versions whose values it converts. */
-  #mayBeFenced({ version }: Release): boolean {
-    return [...this.#migrators].some(
+  private mayBeFenced({ version }: Release): boolean {
+    return [...this.migrators].some(
       ({ back, version: own }) =>
         (version.number < own.number || back !== undefined) && !between(version, own).every(isAllowed)
     )
@@ -202,17 +202,17 @@ export class Model {
   /** Applies a call of `migrate`. If it is not complete, each value may be rewritten or not. */
   migrate(release: Release, isComplete: boolean): void {
     const own = release.version
-    this.#migrators.add(release)
+    this.migrators.add(release)
     for (const [key, entry] of this.entries) this.entries.set(key, afterMigrate(release, entry, isComplete))
     // It registers its Schema again, unless it fails first.
-    if ([...this.#written].some((version) => leadsBackFrom(release, version))) {
-      this.#written.add(own)
-      this.#retired.delete(own)
+    if ([...this.written].some((version) => leadsBackFrom(release, version))) {
+      this.written.add(own)
+      this.retired.delete(own)
     }
-    const older = [...this.#written].filter((version) => version.era < own.era && !this.#retired.has(version))
-    if (older.length > 0 || !this.promises(release)) this.#written.add(own)
+    const older = [...this.written].filter((version) => version.era < own.era && !this.retired.has(version))
+    if (older.length > 0 || !this.promises(release)) this.written.add(own)
     if (!isComplete || older.length === 0) return
     this.noteWrite(release)
-    for (const version of older) this.#retired.add(version)
+    for (const version of older) this.retired.add(version)
   }
 }

@@ -37,7 +37,7 @@ export class World {
   readonly random: Prng
   readonly name: string
   readonly log: Array<string> = []
-  readonly #counts: Counts
+  private readonly counts: Counts
   backends: Backends
   kind: Kind
   model: Model
@@ -46,7 +46,7 @@ export class World {
   processes: Array<Process> = []
   /** The model of the collection that the other store has a stale copy of. */
   copied: Model | undefined = undefined
-  #serial = 0
+  private lastSerial = 0
 
   constructor(random: Prng, kind: Kind, backends: Backends, counts: Counts) {
     this.random = random
@@ -54,16 +54,16 @@ export class World {
     this.kind = kind
     this.model = new Model(kind.mustMigrateFirst)
     this.backends = backends
-    this.#counts = counts
+    this.counts = counts
   }
 
   /** Returns a higher number at each call. */
   serial(): number {
-    return ++this.#serial
+    return ++this.lastSerial
   }
 
   count(what: string): void {
-    this.#counts.set(what, (this.#counts.get(what) ?? 0) + 1)
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
   }
 
   openStore(backend = this.backends[0]): Effect.Effect<Context.Context<Store>, never, Scope.Scope> {

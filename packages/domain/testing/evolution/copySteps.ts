@@ -22,18 +22,18 @@ class FollowedCopy {
   end: Cause.Cause<StoreError> | undefined = undefined
   /** Whether there was a time when its release was not promised to work. */
   mayFail = false
-  readonly #isSet: boolean
+  private readonly isSet: boolean
 
   constructor(isSet: boolean) {
-    this.#isSet = isSet
+    this.isSet = isSet
   }
 
-  #keyOf(key: unknown): string {
-    return this.#isSet ? exactText(key) : (key as string)
+  private keyOf(key: unknown): string {
+    return this.isSet ? exactText(key) : (key as string)
   }
 
-  #textOf(key: unknown, value: unknown): string {
-    return exactText(this.#isSet ? key : value)
+  private textOf(key: unknown, value: unknown): string {
+    return exactText(this.isSet ? key : value)
   }
 
   /** Throws if the element does not fit the copy. */
@@ -41,17 +41,17 @@ class FollowedCopy {
     const { entries } = this
     if (element._tag === "Snapshot") {
       entries.clear()
-      for (const [key, value] of element.entries) entries.set(this.#keyOf(key), this.#textOf(key, value))
-      for (const { key } of element.unreadable) if (key !== undefined) entries.set(this.#keyOf(key), undefined)
+      for (const [key, value] of element.entries) entries.set(this.keyOf(key), this.textOf(key, value))
+      for (const { key } of element.unreadable) if (key !== undefined) entries.set(this.keyOf(key), undefined)
       this.hasSnapshot = true
       return
     }
     if (element.key === undefined) return
-    const key = this.#keyOf(element.key)
-    const oldText = "oldValue" in element ? this.#textOf(element.key, element.oldValue) : undefined
+    const key = this.keyOf(element.key)
+    const oldText = "oldValue" in element ? this.textOf(element.key, element.oldValue) : undefined
     if (element._tag !== "Unreadable" && entries.get(key) !== oldText)
       throw new Error(`follow says ${element._tag} ${key} from ${oldText}, but the copy has ${entries.get(key)}`)
-    if ("value" in element) entries.set(key, this.#textOf(element.key, element.value))
+    if ("value" in element) entries.set(key, this.textOf(element.key, element.value))
     else if (element._tag === "Unreadable" && element.isPresent) entries.set(key, undefined)
     else entries.delete(key)
   }

@@ -8,42 +8,42 @@ import { Sim } from "../Sim.ts"
 
 /** The place at which the fibers of one run wait until they may continue. */
 export class Gate {
-  readonly #waiting: Array<{ readonly name: string; readonly resume: () => void }> = []
-  readonly #onWait: () => void
+  private readonly waiting: Array<{ readonly name: string; readonly resume: () => void }> = []
+  private readonly onWait: () => void
 
   /** `onWait` is called when a fiber begins to wait. */
   constructor(onWait: () => void) {
-    this.#onWait = onWait
+    this.onWait = onWait
   }
 
   /** Waits until this fiber is let through. The order of the names is the order of the choices. */
   pass(name: string): Effect.Effect<void> {
     return Effect.callback<void>((resume) => {
       const entry = { name, resume: () => resume(Effect.void) }
-      this.#waiting.push(entry)
+      this.waiting.push(entry)
       // Sorted by name, because the order of arrival may depend on the scheduler.
-      this.#waiting.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
-      this.#onWait()
-      return Effect.sync(() => this.#remove(entry))
+      this.waiting.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
+      this.onWait()
+      return Effect.sync(() => this.remove(entry))
     })
   }
 
   /** Number of waiting fibers. */
   get waitingCount(): number {
-    return this.#waiting.length
+    return this.waiting.length
   }
 
   /** Lets one fiber through and returns its name. */
   letThrough(i: number): string {
-    const entry = this.#waiting[i]!
-    this.#remove(entry)
+    const entry = this.waiting[i]!
+    this.remove(entry)
     entry.resume()
     return entry.name
   }
 
-  #remove(entry: { readonly name: string; readonly resume: () => void }): void {
-    const i = this.#waiting.indexOf(entry)
-    if (i !== -1) this.#waiting.splice(i, 1)
+  private remove(entry: { readonly name: string; readonly resume: () => void }): void {
+    const i = this.waiting.indexOf(entry)
+    if (i !== -1) this.waiting.splice(i, 1)
   }
 }
 

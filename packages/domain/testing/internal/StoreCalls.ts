@@ -14,20 +14,20 @@ const maxBusyPolls = 50
 
 export class StoreCalls {
   /** The calls in flight of each open store. A call that never ends no longer counts when its store is closed. */
-  readonly #stores = new Set<{ inFlight: number }>()
-  #begun = 0
+  private readonly stores = new Set<{ inFlight: number }>()
+  private begun = 0
 
   /** Counts the calls of a store. */
   counted<E>(layer: Layer.Layer<Backend, E>): Layer.Layer<Backend, E> {
     const make = Effect.gen({ self: this }, function* () {
       const backend = yield* Backend
       const store = { inFlight: 0 }
-      this.#stores.add(store)
-      yield* Effect.addFinalizer(() => Effect.sync(() => this.#stores.delete(store)))
+      this.stores.add(store)
+      yield* Effect.addFinalizer(() => Effect.sync(() => this.stores.delete(store)))
       const count = <A, Error>(call: Effect.Effect<A, Error>) =>
         Effect.suspend(() => {
           store.inFlight++
-          this.#begun++
+          this.begun++
           return Effect.ensuring(
             call,
             Effect.sync(() => void store.inFlight--)
@@ -45,11 +45,11 @@ export class StoreCalls {
   /** Waits until the stores are quiet, however long a call takes. */
   readonly settle: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     for (let quiet = 0, busy = 0; quiet < quietPolls && busy < maxBusyPolls;) {
-      const begun = this.#begun
+      const begun = this.begun
       yield* Effect.sleep(2)
-      if (this.#begun !== begun) busy++
-      const isIdle = Array.from(this.#stores).every(({ inFlight }) => inFlight === 0)
-      quiet = isIdle && this.#begun === begun ? quiet + 1 : 0
+      if (this.begun !== begun) busy++
+      const isIdle = Array.from(this.stores).every(({ inFlight }) => inFlight === 0)
+      quiet = isIdle && this.begun === begun ? quiet + 1 : 0
     }
   })
 }

@@ -35,11 +35,11 @@ export class Tap {
           return Effect.tap(backend.commit(requests), pass(this.gates.replies))
         }),
       changes: (request) =>
-        request.values === "before" ? this.#counted(backend.changes(request)) : backend.changes(request)
+        request.values === "before" ? this.counted(backend.changes(request)) : backend.changes(request)
     }
   }
 
-  #counted(changes: ReturnType<Service["changes"]>): ReturnType<Service["changes"]> {
+  private counted(changes: ReturnType<Service["changes"]>): ReturnType<Service["changes"]> {
     const { streams } = this
     return Stream.suspend(() => {
       streams.maxOpen = Math.max(streams.maxOpen, ++streams.open)

@@ -21,46 +21,46 @@ export const toPlain = (result: unknown): unknown => JSON.parse(JSON.stringify(t
 const textOf = ({ part, text }: Call): string => `${part.name}.${text}`
 
 export class Timeline {
-  readonly #states: Array<State> = [{ models: new Map(), period: 0, cause: "the start" }]
+  private readonly states: Array<State> = [{ models: new Map(), period: 0, cause: "the start" }]
   /** The number of the oldest state that a reader may see if it starts now. */
   acknowledged = 0
 
   /** The number of the newest state. Its write may be in flight. */
   get newest(): number {
-    return this.#states.length - 1
+    return this.states.length - 1
   }
 
   get period(): number {
-    return this.#states.at(-1)!.period
+    return this.states.at(-1)!.period
   }
 
   modelOf(part: Part, state = this.newest): unknown {
-    return this.#states[state]!.models.get(part) ?? part.empty
+    return this.states[state]!.models.get(part) ?? part.empty
   }
 
   /** Adds the state that one commit makes of the state `from`. Call it before the commit is sent. */
   add(writes: ReadonlyArray<Call>, from = this.newest): void {
     const { period } = this
-    const models = new Map(this.#states[from]!.models)
+    const models = new Map(this.states[from]!.models)
     for (const { model, part } of writes) {
       models.set(part, structuredClone(models.get(part) ?? part.empty))
       model(models.get(part), period)
     }
-    this.#states.push({ models, period, cause: writes.map(textOf).join(" and ") })
+    this.states.push({ models, period, cause: writes.map(textOf).join(" and ") })
   }
 
   /** Adds the same data in the next period. */
   nextPeriod(): void {
-    this.#states.push({ ...this.#states.at(-1)!, period: this.period + 1, cause: "the next period" })
+    this.states.push({ ...this.states.at(-1)!, period: this.period + 1, cause: "the next period" })
   }
 
   /** The store has lost all commits after a state. */
   goBackTo(state: number): void {
-    this.#states.push({ ...this.#states[state]!, period: this.period, cause: `back to state ${state}` })
+    this.states.push({ ...this.states[state]!, period: this.period, cause: `back to state ${state}` })
     this.acknowledged = this.newest
   }
 
-  #expected(read: Call, state: number, period = this.#states[state]!.period): unknown {
+  private expected(read: Call, state: number, period = this.states[state]!.period): unknown {
     return toPlain(read.model(this.modelOf(read.part, state), period))
   }
 
@@ -68,19 +68,19 @@ export class Timeline {
    * Whether a read has this result in a state. A transaction may read the time before its version, so it may see an entry
    * that has expired since `start`. It must see each entry that was alive in the state.
    */
-  #fits(read: Call, result: unknown, state: number, start: number): boolean {
-    for (let period = this.#states[start]!.period; period <= this.#states[state]!.period; period++)
-      if (isDeepStrictEqual(this.#expected(read, state, period), result)) return true
+  private fits(read: Call, result: unknown, state: number, start: number): boolean {
+    for (let period = this.states[start]!.period; period <= this.states[state]!.period; period++)
+      if (isDeepStrictEqual(this.expected(read, state, period), result)) return true
     return false
   }
 
   /** Returns the states from `start` on in which the reads have these results. Throws if there is none. */
   statesOf(reads: ReadonlyArray<Call>, results: ReadonlyArray<unknown>, start: number): ReadonlyArray<number> {
-    const states = numbers(this.#states.length).slice(start)
-    const matches = states.filter((state) => reads.every((read, i) => this.#fits(read, results[i], state, start)))
+    const states = numbers(this.states.length).slice(start)
+    const matches = states.filter((state) => reads.every((read, i) => this.fits(read, results[i], state, start)))
     if (matches.length > 0) return matches
     const [nearest] = states
-      .map((state) => ({ state, wrong: reads.filter((read, i) => !this.#fits(read, results[i], state, start)) }))
+      .map((state) => ({ state, wrong: reads.filter((read, i) => !this.fits(read, results[i], state, start)) }))
       .sort((a, b) => a.wrong.length - b.wrong.length)
     const { state, wrong } = nearest!
     const lines = [
@@ -88,9 +88,9 @@ export class Timeline {
       ...wrong.flatMap((read) => [
         textOf(read),
         `  gave     ${JSON.stringify(results[reads.indexOf(read)])}`,
-        `  expected ${JSON.stringify(this.#expected(read, state))}`
+        `  expected ${JSON.stringify(this.expected(read, state))}`
       ]),
-      ...states.slice(0, 40).map((each) => `state ${each}: ${this.#states[each]!.cause}`)
+      ...states.slice(0, 40).map((each) => `state ${each}: ${this.states[each]!.cause}`)
     ]
     throw new Error(lines.map((line) => (line.length > 400 ? `${line.slice(0, 400)}…` : line)).join("\n  "))
   }

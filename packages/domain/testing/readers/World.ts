@@ -55,26 +55,26 @@ export class World {
   readonly timeline = new Timeline()
   /** Watches the readers' process. */
   readonly tap = new Tap()
-  readonly #options: Options
+  private readonly options: Options
   /** The services of the test. Writes run with them, and so outside the transaction of a reader that asks for them. */
-  readonly #outside: Context.Context<Scope.Scope>
-  readonly #oneAtATime = Semaphore.makeUnsafe(1)
-  readonly #isSimulated: boolean
-  readonly #clock: Clock.Clock
-  readonly #startMillis: number
+  private readonly outside: Context.Context<Scope.Scope>
+  private readonly oneAtATime = Semaphore.makeUnsafe(1)
+  private readonly isSimulated: boolean
+  private readonly clock: Clock.Clock
+  private readonly startMillis: number
   /** Above 0, so that the processes never follow the clock of a real store, which does not jump. */
-  #aheadMillis = 60_000
-  #own!: { readonly process: Process; readonly scope: Scope.Closeable }
-  #other!: Process
+  private aheadMillis = 60_000
+  private own!: { readonly process: Process; readonly scope: Scope.Closeable }
+  private other!: Process
 
   private constructor(options: Options, seed: number, outside: Context.Context<Scope.Scope>) {
     this.random = Prng.make(seed)
-    this.#options = options
-    this.#outside = outside
+    this.options = options
+    this.outside = outside
     const clock = Context.get(outside, Clock.Clock)
-    this.#isSimulated = Context.get(outside, Scheduler.Scheduler) instanceof Sim
-    this.#clock = this.#isSimulated ? clock : jumpingClock(clock, () => this.#aheadMillis)
-    this.#startMillis = this.#clock.currentTimeMillisUnsafe()
+    this.isSimulated = Context.get(outside, Scheduler.Scheduler) instanceof Sim
+    this.clock = this.isSimulated ? clock : jumpingClock(clock, () => this.aheadMillis)
+    this.startMillis = this.clock.currentTimeMillisUnsafe()
   }
 
   /** Starts the processes, and fills the parts. In a `Sim`, time passes by sleeping. Elsewhere the clock jumps. */
@@ -84,7 +84,7 @@ export class World {
     seed = Prng.chooseSeed()
   ) {
     const world = new World(options, seed, yield* Effect.context<Scope.Scope>())
-    world.#other = yield* world.#open(options.backend, (backend) => backend)
+    world.other = yield* world.open(options.backend, (backend) => backend)
     for (const part of parts) {
       yield* world.commit([{ ...part.fill(world.random), part }], { isOwn: false })
       // The first read of an index builds it.
@@ -94,56 +94,56 @@ export class World {
     return world
   })
 
-  #open(layer: Layer.Layer<Backend, unknown>, wrap: (backend: Backend["Service"]) => Backend["Service"]) {
-    const options = { ...endlessWaits, ...this.#options.storeOptions }
+  private open(layer: Layer.Layer<Backend, unknown>, wrap: (backend: Backend["Service"]) => Backend["Service"]) {
+    const options = { ...endlessWaits, ...this.options.storeOptions }
     return Effect.flatMap(Layer.build(Layer.fresh(layer)), (context) => {
       const store = Store.layer(Layer.succeed(Backend, wrap(Context.get(context, Backend))), options)
-      return Layer.build(Layer.provideMerge(store, Layer.succeed(Clock.Clock, this.#clock)))
+      return Layer.build(Layer.provideMerge(store, Layer.succeed(Clock.Clock, this.clock)))
     })
   }
 
   /** Replaces the readers' process by one that has read nothing. */
   readonly restart = Effect.gen({ self: this }, function* () {
-    const { backend, readersBackend = backend } = this.#options
-    if (this.#own !== undefined) yield* Scope.close(this.#own.scope, Exit.void)
-    const scope = yield* Scope.fork(Context.get(this.#outside, Scope.Scope))
-    const opened = this.#open(readersBackend, (each) => this.tap.wrap(each))
-    this.#own = { scope, process: yield* Scope.provide(opened, scope) }
+    const { backend, readersBackend = backend } = this.options
+    if (this.own !== undefined) yield* Scope.close(this.own.scope, Exit.void)
+    const scope = yield* Scope.fork(Context.get(this.outside, Scope.Scope))
+    const opened = this.open(readersBackend, (each) => this.tap.wrap(each))
+    this.own = { scope, process: yield* Scope.provide(opened, scope) }
   })
 
   /** Runs an effect in the readers' process. */
   inOwn<A, E, R>(effect: Effect.Effect<A, E, R>) {
-    return Effect.provideContext(effect, this.#own.process)
+    return Effect.provideContext(effect, this.own.process)
   }
 
   inOther<A, E, R>(effect: Effect.Effect<A, E, R>) {
-    return Effect.provideContext(effect, this.#other)
+    return Effect.provideContext(effect, this.other)
   }
 
   /** Starts an effect in a fiber that knows nothing of the caller's transaction. */
   fork<A, E>(effect: Effect.Effect<A, E>): Effect.Effect<Fiber.Fiber<A, E>> {
-    const scope = Context.get(this.#outside, Scope.Scope)
-    return Effect.sync(() => Fiber.runIn(Effect.runForkWith(this.#outside)(effect), scope))
+    const scope = Context.get(this.outside, Scope.Scope)
+    return Effect.sync(() => Fiber.runIn(Effect.runForkWith(this.outside)(effect), scope))
   }
 
   /** Dies with `message` if the effect hangs. */
   orHangs<A, E, R>(effect: Effect.Effect<A, E, R>, message: string, share = 1): Effect.Effect<A, E, R> {
-    const duration = share * (this.#isSimulated ? 10 * periodMillis : 120_000)
+    const duration = share * (this.isSimulated ? 10 * periodMillis : 120_000)
     return Effect.timeoutOrElse(effect, { duration, orElse: () => Effect.die(new Error(message)) })
   }
 
   /** Runs an effect while no write is in flight. */
   alone<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
-    return this.#oneAtATime.withPermit(effect)
+    return this.oneAtATime.withPermit(effect)
   }
 
   pass(millis: number): Effect.Effect<void> {
-    return this.#isSimulated ? Effect.sleep(millis) : Effect.sync(() => void (this.#aheadMillis += Math.ceil(millis)))
+    return this.isSimulated ? Effect.sleep(millis) : Effect.sync(() => void (this.aheadMillis += Math.ceil(millis)))
   }
 
   /** How much of the current period has passed, from 0 to 1. */
   get phase(): number {
-    return (this.#clock.currentTimeMillisUnsafe() - this.#startMillis) / periodMillis - this.timeline.period
+    return (this.clock.currentTimeMillisUnsafe() - this.startMillis) / periodMillis - this.timeline.period
   }
 
   readonly nextPeriod = this.alone(
@@ -189,7 +189,7 @@ export class World {
           .slice(0, random.pick([1, 1, 2]))
           .map(draw)
         const copies = random.chance(0.2) && writes[0]!.halfway === undefined ? maxCopies : 1
-        return this.commit(writes, { copies, isOwn: isOwn && this.#options.readersBackend === undefined })
+        return this.commit(writes, { copies, isOwn: isOwn && this.options.readersBackend === undefined })
       })
     )
   }

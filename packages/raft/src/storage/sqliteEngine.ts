@@ -78,27 +78,27 @@ export const openEngine = (
 
 export class SqliteEngine {
   private readonly staged: Record<Stage, StagedRow | undefined>
-  readonly #database: DatabasePort
+  private readonly database: DatabasePort
   /** The *mark*: a second file, with the head of the last acknowledged write (`sqliteFile.ts`). */
-  readonly #mark: Mark
-  readonly #statements = new Map<string, StatementPort>()
+  private readonly mark: Mark
+  private readonly statements = new Map<string, StatementPort>()
   /** Which indexes the log has, and which of them are corrupted. It decides which writes are refused. */
-  readonly #extent: Extents.LogExtent
+  private readonly extent: Extents.LogExtent
   /** What the file contains besides entries and snapshots. */
-  #head: Head
-  #current: { readonly row: number; readonly index: Types.Index; readonly bytes: number } | undefined
+  private head: Head
+  private current: { readonly row: number; readonly index: Types.Index; readonly bytes: number } | undefined
   /** The file may have obsolete rows. Each write then deletes a few of them. */
-  #isDeletionDue = true
+  private isDeletionDue = true
   /** An estimate of the bytes in SQLite's write-ahead log since the last checkpoint. */
-  #walBytes = 0
+  private walBytes = 0
 
   constructor({ corrupted, database, head, mark, currentSnapshot, staged }: OpenedLog) {
-    this.#database = database
-    this.#mark = mark
-    this.#head = head
+    this.database = database
+    this.mark = mark
+    this.head = head
     const { first, last, snapshot } = head
-    this.#extent = new Extents.LogExtent({ first, last, snapshot: snapshot.index, corrupted })
-    this.#current = currentSnapshot && {
+    this.extent = new Extents.LogExtent({ first, last, snapshot: snapshot.index, corrupted })
+    this.current = currentSnapshot && {
       row: currentSnapshot.row,
       index: currentSnapshot.meta.index,
       bytes: currentSnapshot.meta.bytes
@@ -112,17 +112,17 @@ export class SqliteEngine {
     try {
       switch (command.op) {
         case "persist":
-          return this.#persist(command.works)
+          return this.persist(command.works)
         case "storeChunk":
-          return this.#storeChunk(command)
+          return this.storeChunk(command)
         case "install":
-          return this.#install(command.install)
+          return this.install(command.install)
         case "adopt":
-          return this.#adopt(command.meta)
+          return this.adopt(command.meta)
         case "readChunk":
-          return this.#readChunk(command.request)
+          return this.readChunk(command.request)
         case "readEntries":
-          return this.#readEntries(command.range)
+          return this.readEntries(command.range)
       }
     } catch (error) {
       throw failureOf(error, command.op.startsWith("read") ? "read" : "write")
@@ -131,208 +131,210 @@ export class SqliteEngine {
 
   /** Copies the write-ahead log into the file if it has grown. Call it when no command waits for a response. */
   checkpoint(): void {
-    if (this.#walBytes < checkpointBytes) return
+    if (this.walBytes < checkpointBytes) return
     try {
-      this.#database.exec("PRAGMA wal_checkpoint(PASSIVE)")
+      this.database.exec("PRAGMA wal_checkpoint(PASSIVE)")
     } catch (error) {
       throw failureOf(error, "sync")
     }
-    this.#walBytes = 0
+    this.walBytes = 0
   }
 
   close(): void {
-    this.#mark.close()
-    this.#database.close()
+    this.mark.close()
+    this.database.close()
   }
 
-  #statement(text: string): StatementPort {
-    const known = this.#statements.get(text)
+  private statement(text: string): StatementPort {
+    const known = this.statements.get(text)
     if (known !== undefined) return known
-    const prepared = this.#database.prepare(text)
-    this.#statements.set(text, prepared)
+    const prepared = this.database.prepare(text)
+    this.statements.set(text, prepared)
     return prepared
   }
 
   /** Stores the writes that the Raft core has asked for (`PersistWork`), all in one transaction. */
-  #persist(works: ReadonlyArray<EncodedWork>): undefined {
+  private persist(works: ReadonlyArray<EncodedWork>): undefined {
     if (works.length === 0) return
-    const before = this.#head.hardState
+    const before = this.head.hardState
     const affected = works.map(({ batches, compactTo, truncateFrom }): Extents.AffectedIndexes => ({
       truncateFrom,
       compactTo,
       runs: batches.map(({ first, last }) => ({ from: first, to: last }))
     }))
-    refuseIf(this.#extent.refusalOfAll(affected))
-    this.#database.exec("BEGIN IMMEDIATE")
-    for (const [at, work] of works.entries()) this.#applyWork(work, affected[at]!)
-    this.#deleteObsolete()
-    this.#commit(before)
+    refuseIf(this.extent.refusalOfAll(affected))
+    this.database.exec("BEGIN IMMEDIATE")
+    for (const [at, work] of works.entries()) this.applyWork(work, affected[at]!)
+    this.deleteObsolete()
+    this.commit(before)
   }
 
-  #applyWork({ batches, compactTo, hardState, truncateFrom }: EncodedWork, affected: Extents.AffectedIndexes): void {
-    if (hardState !== undefined) this.#updateHead({ hardState })
-    if (truncateFrom > 0 && truncateFrom <= this.#extent.last) this.#truncate(truncateFrom)
-    const last = truncateFrom > 0 ? Math.min(this.#extent.last, truncateFrom - 1) : this.#extent.last
+  private applyWork(
+    { batches, compactTo, hardState, truncateFrom }: EncodedWork,
+    affected: Extents.AffectedIndexes
+  ): void {
+    if (hardState !== undefined) this.updateHead({ hardState })
+    if (truncateFrom > 0 && truncateFrom <= this.extent.last) this.truncate(truncateFrom)
+    const last = truncateFrom > 0 ? Math.min(this.extent.last, truncateFrom - 1) : this.extent.last
     for (const batch of batches) {
-      if (batch.first > last) this.#statement(sql.insert).run(batch.first, batch.body)
-      else this.#replaceCorrupted(batch.first, batch.last, decodeBatch(batch.body, batch.first)?.entries ?? [])
-      this.#walBytes += batch.body.length + pageBytes
+      if (batch.first > last) this.statement(sql.insert).run(batch.first, batch.body)
+      else this.replaceCorrupted(batch.first, batch.last, decodeBatch(batch.body, batch.first)?.entries ?? [])
+      this.walBytes += batch.body.length + pageBytes
     }
-    this.#extent.persist(affected)
+    this.extent.persist(affected)
     const newest = batches.at(-1)
-    if (newest !== undefined && newest.last === this.#extent.last) {
-      this.#updateHead({ tail: { index: newest.last, term: newest.lastTerm } })
+    if (newest !== undefined && newest.last === this.extent.last) {
+      this.updateHead({ tail: { index: newest.last, term: newest.lastTerm } })
     }
-    if (compactTo > 0) this.#isDeletionDue = true
+    if (compactTo > 0) this.isDeletionDue = true
   }
 
   /**
    * Deletes all entries from `from` on. If that splits a batch, writes the rest of it as a new row. The head lists the
    * latest truncations. If the file loses its newest writes, the list in the mark shows from where on entries are lost.
    */
-  #truncate(from: Types.Index): void {
-    this.#statement(sql.deleteFrom).run(from)
-    const row = this.#statement(sql.before).get(from)
+  private truncate(from: Types.Index): void {
+    this.statement(sql.deleteFrom).run(from)
+    const row = this.statement(sql.before).get(from)
     const first = Number(row?.["first"] ?? 0)
     const decoded = row === undefined ? undefined : decodeBatch(row["body"] as Uint8Array, first)
     if (decoded !== undefined && first + decoded.count > from) {
-      this.#statement(sql.deleteOne).run(first)
-      this.#insertRuns(decoded.entries.slice(0, from - first))
+      this.statement(sql.deleteOne).run(first)
+      this.insertRuns(decoded.entries.slice(0, from - first))
     }
     const newest = decoded?.entries[from - 1 - first]
     const tail = newest === undefined ? null : { index: newest.index, term: newest.term }
-    this.#updateHead({ tail, truncations: withTruncation(this.#head.truncations, this.#head.seq + 1, from) })
+    this.updateHead({ tail, truncations: withTruncation(this.head.truncations, this.head.seq + 1, from) })
   }
 
   /** Replaces corrupted entries: rewrites the batches that contain them, with their readable entries. */
-  #replaceCorrupted(from: Types.Index, to: Types.Index, entries: ReadonlyArray<Types.Entry | undefined>): void {
-    const before = this.#statement(sql.before).get(from)
-    const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(from, to)]
+  private replaceCorrupted(from: Types.Index, to: Types.Index, entries: ReadonlyArray<Types.Entry | undefined>): void {
+    const before = this.statement(sql.before).get(from)
+    const rows = [...(before === undefined ? [] : [before]), ...this.statement(sql.within).all(from, to)]
     const intact = new Map<Types.Index, Types.Entry | undefined>()
     for (const row of rows) {
       const first = Number(row["first"])
       const decoded = decodeBatch(row["body"] as Uint8Array, first)
       // Keep an unreadable batch that begins earlier. The entries between it and `from` are still reported as corrupted.
       if (first < from && (decoded === undefined || first + decoded.count <= from)) continue
-      this.#statement(sql.deleteOne).run(first)
+      this.statement(sql.deleteOne).run(first)
       for (const entry of decoded?.entries ?? []) if (entry !== undefined) intact.set(entry.index, entry)
     }
     for (const entry of entries) if (entry !== undefined) intact.set(entry.index, entry)
-    this.#insertRuns(Array.from(intact.values()).sort((a, b) => a!.index - b!.index))
+    this.insertRuns(Array.from(intact.values()).sort((a, b) => a!.index - b!.index))
   }
 
-  #insertRuns(entries: ReadonlyArray<Types.Entry | undefined>): void {
+  private insertRuns(entries: ReadonlyArray<Types.Entry | undefined>): void {
     const intact = entries.filter((entry): entry is Types.Entry => entry !== undefined)
-    for (const { body, first } of encodeEntries(intact)) this.#statement(sql.insert).run(first, body)
+    for (const { body, first } of encodeEntries(intact)) this.statement(sql.insert).run(first, body)
   }
 
   /** Deletes some rows that are obsolete after a compaction or a newer snapshot. */
-  #deleteObsolete(): void {
-    if (!this.#isDeletionDue) return
-    const firstKept = Number(this.#statement(sql.batchWithIndex).get(this.#extent.first)?.["first"] ?? 0)
-    this.#statement(sql.deleteBatchesBefore).run(firstKept)
-    const dropped = this.#statement(sql.dropped).get()?.["id"]
+  private deleteObsolete(): void {
+    if (!this.isDeletionDue) return
+    const firstKept = Number(this.statement(sql.batchWithIndex).get(this.extent.first)?.["first"] ?? 0)
+    this.statement(sql.deleteBatchesBefore).run(firstKept)
+    const dropped = this.statement(sql.dropped).get()?.["id"]
     if (typeof dropped === "number") {
-      this.#statement(sql.deleteChunks).run(dropped)
-      if (this.#statement("SELECT no FROM chunk WHERE snapshot = ? LIMIT 1").get(dropped) === undefined) {
-        this.#statement(sql.deleteSnapshot).run(dropped)
-        this.#statement(sql.deleteSnapshotCopy).run(dropped)
+      this.statement(sql.deleteChunks).run(dropped)
+      if (this.statement("SELECT no FROM chunk WHERE snapshot = ? LIMIT 1").get(dropped) === undefined) {
+        this.statement(sql.deleteSnapshot).run(dropped)
+        this.statement(sql.deleteSnapshotCopy).run(dropped)
       }
       return
     }
-    this.#isDeletionDue =
-      this.#statement("SELECT first FROM batch WHERE first < ? LIMIT 1").get(firstKept) !== undefined
+    this.isDeletionDue = this.statement("SELECT first FROM batch WHERE first < ? LIMIT 1").get(firstKept) !== undefined
   }
 
-  #updateHead(fields: Partial<Head>): void {
-    this.#head = { ...this.#head, ...fields }
+  private updateHead(fields: Partial<Head>): void {
+    this.head = { ...this.head, ...fields }
   }
 
   /** Writes the head last in the transaction. Writes the mark after the transaction is durable. */
-  #commit(before: Types.HardState): undefined {
-    const { corrupted, first, last } = this.#extent
-    const seq = this.#head.seq + 1
-    this.#updateHead({ seq, first, last, corrupted, tail: last < first ? null : this.#head.tail })
-    this.#statement(sql.head).run(encodeChecked("head", this.#head))
+  private commit(before: Types.HardState): undefined {
+    const { corrupted, first, last } = this.extent
+    const seq = this.head.seq + 1
+    this.updateHead({ seq, first, last, corrupted, tail: last < first ? null : this.head.tail })
+    this.statement(sql.head).run(encodeChecked("head", this.head))
     // What decides whether this node may vote has a second copy. See `HardState`.
-    const { recoverTo, term, vote } = this.#head.hardState
+    const { recoverTo, term, vote } = this.head.hardState
     if (term !== before.term || vote !== before.vote || recoverTo !== before.recoverTo) {
-      this.#statement(sql.headCopy).run(encodeChecked("headCopy", this.#head))
+      this.statement(sql.headCopy).run(encodeChecked("headCopy", this.head))
     }
-    this.#database.exec("COMMIT")
-    this.#walBytes += 2 * pageBytes
-    this.#mark.write(this.#head)
+    this.database.exec("COMMIT")
+    this.walBytes += 2 * pageBytes
+    this.mark.write(this.head)
   }
 
-  #storeChunk({ crc, data, meta, offset, stage }: Command & { op: "storeChunk" }): undefined {
+  private storeChunk({ crc, data, meta, offset, stage }: Command & { op: "storeChunk" }): undefined {
     refuseIf(Extents.chunkRefusal(this.staged[stage], { meta, offset, data }))
     if (chunkCrc32(data, meta.index, offset) !== crc)
       throw new Failure({ _tag: "IoFailed", kind: "write", detail: "a chunk was corrupted in memory" })
     let staged = this.staged[stage]
     // Need not be durable yet: the sync of `install` or `adopt` includes it.
-    this.#database.exec("PRAGMA synchronous = NORMAL")
-    this.#database.exec("BEGIN IMMEDIATE")
+    this.database.exec("PRAGMA synchronous = NORMAL")
+    this.database.exec("BEGIN IMMEDIATE")
     if (offset === 0 || staged === undefined) {
-      if (staged !== undefined) this.#statement(sql.stage).run("dropped", staged.row)
-      this.#isDeletionDue = true
-      const row = Number(this.#statement(sql.newRow).get()!["id"])
-      this.#statement(sql.snapshot).run(row, stage, encodeChecked("snapshot", meta))
-      this.#statement(sql.snapshotCopy).run(row, encodeChecked("snapshotCopy", meta))
+      if (staged !== undefined) this.statement(sql.stage).run("dropped", staged.row)
+      this.isDeletionDue = true
+      const row = Number(this.statement(sql.newRow).get()!["id"])
+      this.statement(sql.snapshot).run(row, stage, encodeChecked("snapshot", meta))
+      this.statement(sql.snapshotCopy).run(row, encodeChecked("snapshotCopy", meta))
       staged = { row, meta, length: 0 }
     }
-    if (data.length > 0) this.#statement(sql.chunk).run(staged.row, offset, data.length, crc, data)
+    if (data.length > 0) this.statement(sql.chunk).run(staged.row, offset, data.length, crc, data)
     // Otherwise, a node that makes large snapshots and writes little else would fill its disk with old ones.
-    this.#deleteObsolete()
-    this.#database.exec("COMMIT")
-    this.#database.exec("PRAGMA synchronous = FULL")
-    this.#walBytes += data.length + pageBytes
+    this.deleteObsolete()
+    this.database.exec("COMMIT")
+    this.database.exec("PRAGMA synchronous = FULL")
+    this.walBytes += data.length + pageBytes
     this.staged[stage] = { row: staged.row, meta, length: offset + data.length }
   }
 
   /** Replaces the log, or its beginning, by the received snapshot. */
-  #install(install: Types.Install): undefined {
-    refuseIf(this.#extent.snapshotRefusal(install.meta, "arrived"))
-    const { row } = this.#verifyChunks("arrived", install.meta)
-    const before = this.#head.hardState
-    const keepsLog = install.keepLog && this.#extent.last >= install.meta.index
-    this.#database.exec("BEGIN IMMEDIATE")
-    this.#extent.install(install)
+  private install(install: Types.Install): undefined {
+    refuseIf(this.extent.snapshotRefusal(install.meta, "arrived"))
+    const { row } = this.verifyChunks("arrived", install.meta)
+    const before = this.head.hardState
+    const keepsLog = install.keepLog && this.extent.last >= install.meta.index
+    this.database.exec("BEGIN IMMEDIATE")
+    this.extent.install(install)
     if (!keepsLog) {
-      this.#database.exec("DELETE FROM batch")
-      this.#updateHead({ tail: null, truncations: withTruncation(this.#head.truncations, this.#head.seq + 1, 1) })
+      this.database.exec("DELETE FROM batch")
+      this.updateHead({ tail: null, truncations: withTruncation(this.head.truncations, this.head.seq + 1, 1) })
     }
-    this.#makeCurrent("arrived", row, install.meta)
-    this.#commit(before)
+    this.makeCurrent("arrived", row, install.meta)
+    this.commit(before)
   }
 
   /** Makes a snapshot of this node's own state the current one. */
-  #adopt(meta: Types.SnapshotMeta): undefined {
-    refuseIf(this.#extent.snapshotRefusal(meta, "made"))
-    const { row } = this.#verifyChunks("made", meta)
-    const before = this.#head.hardState
-    this.#database.exec("BEGIN IMMEDIATE")
-    this.#extent.adopt(meta)
+  private adopt(meta: Types.SnapshotMeta): undefined {
+    refuseIf(this.extent.snapshotRefusal(meta, "made"))
+    const { row } = this.verifyChunks("made", meta)
+    const before = this.head.hardState
+    this.database.exec("BEGIN IMMEDIATE")
+    this.extent.adopt(meta)
     // The length was not known when the first chunk was stored.
-    this.#statement(sql.describe).run(encodeChecked("snapshot", meta), row)
-    this.#statement(sql.describeCopy).run(encodeChecked("snapshotCopy", meta), row)
-    this.#makeCurrent("made", row, meta)
-    this.#commit(before)
+    this.statement(sql.describe).run(encodeChecked("snapshot", meta), row)
+    this.statement(sql.describeCopy).run(encodeChecked("snapshotCopy", meta), row)
+    this.makeCurrent("made", row, meta)
+    this.commit(before)
   }
 
-  #makeCurrent(stage: Stage, row: number, meta: Types.SnapshotMeta): void {
-    if (this.#current !== undefined) this.#statement(sql.stage).run("dropped", this.#current.row)
-    this.#statement(sql.stage).run(currentStage, row)
-    this.#current = { row, index: meta.index, bytes: meta.bytes }
+  private makeCurrent(stage: Stage, row: number, meta: Types.SnapshotMeta): void {
+    if (this.current !== undefined) this.statement(sql.stage).run("dropped", this.current.row)
+    this.statement(sql.stage).run(currentStage, row)
+    this.current = { row, index: meta.index, bytes: meta.bytes }
     this.staged[stage] = undefined
-    this.#isDeletionDue = true
-    this.#updateHead({ snapshot: { row, index: meta.index } })
+    this.isDeletionDue = true
+    this.updateHead({ snapshot: { row, index: meta.index } })
   }
 
   /**
    * Reads back and verifies all received chunks, so that only a readable snapshot is installed. For a snapshot made
    * here their length is enough: a leader cannot wait while gigabytes are read.
    */
-  #verifyChunks(stage: Stage, meta: Types.SnapshotMeta): StagedRow {
+  private verifyChunks(stage: Stage, meta: Types.SnapshotMeta): StagedRow {
     const staged = this.staged[stage]
     const mismatch = (detail: string) => new Failure({ _tag: "ChunksMismatch", index: meta.index, detail })
     if (staged === undefined || staged.meta.index !== meta.index) throw mismatch("no chunk of it is stored")
@@ -341,7 +343,7 @@ export class SqliteEngine {
       throw mismatch(`${staged.length} of ${meta.bytes} bytes are stored`)
     }
     for (let at = 0; at < meta.bytes;) {
-      const chunk = this.#statement(sql.chunkAt).get(staged.row, at)
+      const chunk = this.statement(sql.chunkAt).get(staged.row, at)
       const body = chunk?.["body"]
       if (!isBytes(body) || chunk!["start"] !== at) throw mismatch(`${at} of ${meta.bytes} bytes are stored`)
       if (chunkCrc32(body, meta.index, at) !== chunk!["crc"]) throw mismatch(`the chunk at ${at} fails its checksum`)
@@ -350,13 +352,13 @@ export class SqliteEngine {
     return staged
   }
 
-  #readChunk({ index, length, offset }: ChunkRequest): Uint8Array | undefined {
-    const current = this.#current
+  private readChunk({ index, length, offset }: ChunkRequest): Uint8Array | undefined {
+    const current = this.current
     if (current === undefined || current.index !== index) return undefined
     const end = Math.min(offset + length, current.bytes)
     const parts: Array<Uint8Array> = []
     for (let at = offset; at < end;) {
-      const chunk = this.#statement(sql.chunkAt).get(current.row, at)
+      const chunk = this.statement(sql.chunkAt).get(current.row, at)
       const body = chunk?.["body"]
       const start = Number(chunk?.["start"])
       if (!isBytes(body) || chunkCrc32(body, index, start) !== chunk!["crc"]) return undefined
@@ -367,12 +369,12 @@ export class SqliteEngine {
     return new Uint8Array(parts.length === 1 ? parts[0]! : Buffer.concat(parts))
   }
 
-  #readEntries({ from, to }: Types.IndexRange): EntriesRead {
-    const low = Math.max(from, this.#extent.first)
-    const high = Math.min(to, this.#extent.last)
+  private readEntries({ from, to }: Types.IndexRange): EntriesRead {
+    const low = Math.max(from, this.extent.first)
+    const high = Math.min(to, this.extent.last)
     if (low > high) return { entries: [], corrupted: [] }
-    const before = this.#statement(sql.before).get(low)
-    const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(low, high)]
+    const before = this.statement(sql.before).get(low)
+    const rows = [...(before === undefined ? [] : [before]), ...this.statement(sql.within).all(low, high)]
     const entries: Array<Types.Entry> = []
     let corrupted: ReadonlyArray<Types.CorruptedRange> = Extents.addRange([], low, high)
     for (const row of rows) {

@@ -166,18 +166,18 @@ export const openExclusive = (ports: FilePorts, file: string): DatabasePort => {
 
 /** The mark of acknowledged writes, described at the top of this file. */
 export class Mark {
-  readonly #ports: FilePorts
-  readonly #handle: number
+  private readonly ports: FilePorts
+  private readonly handle: number
 
   constructor(ports: FilePorts, file: string) {
-    this.#ports = ports
-    this.#handle = fs.openSync(file, fs.constants.O_RDWR | fs.constants.O_CREAT, 0o600)
+    this.ports = ports
+    this.handle = fs.openSync(file, fs.constants.O_RDWR | fs.constants.O_CREAT, 0o600)
   }
 
   /** Returns the newest readable head, or `undefined` for a new mark. */
   read(): Head | undefined {
     const bytes = Buffer.alloc(2 * markSlotBytes)
-    const length = fs.readSync(this.#handle, bytes, 0, bytes.length, 0)
+    const length = fs.readSync(this.handle, bytes, 0, bytes.length, 0)
     const heads = [0, markSlotBytes].flatMap((at) => {
       const size = at + 4 <= length ? bytes.readUInt32LE(at) : 0
       const whole = size > 0 && size <= markSlotBytes - 4 && at + 4 + size <= length
@@ -201,14 +201,14 @@ export class Mark {
         detail: `the mark needs ${bytes.length} bytes of ${markSlotBytes}`
       })
     }
-    this.#ports.writeAt(this.#handle, bytes, (head.seq % 2) * markSlotBytes)
+    this.ports.writeAt(this.handle, bytes, (head.seq % 2) * markSlotBytes)
   }
 
   sync(): void {
-    fs.fsyncSync(this.#handle)
+    fs.fsyncSync(this.handle)
   }
 
   close(): void {
-    fs.closeSync(this.#handle)
+    fs.closeSync(this.handle)
   }
 }

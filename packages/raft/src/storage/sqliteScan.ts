@@ -43,18 +43,18 @@ const rowsAtOnce = 64
 
 /** Runs queries. If the file's structure is corrupted, sets `isStructureCorrupted` and returns `undefined`. */
 class Reader {
-  readonly #database: DatabasePort
-  readonly #statements = new Map<string, StatementPort>()
+  private readonly database: DatabasePort
+  private readonly statements = new Map<string, StatementPort>()
   isStructureCorrupted = false
 
   constructor(database: DatabasePort) {
-    this.#database = database
+    this.database = database
   }
 
   rows(sql: string, ...parameters: ReadonlyArray<number>): ReadonlyArray<Row> | undefined {
     try {
-      let statement = this.#statements.get(sql)
-      if (statement === undefined) this.#statements.set(sql, (statement = this.#database.prepare(sql)))
+      let statement = this.statements.get(sql)
+      if (statement === undefined) this.statements.set(sql, (statement = this.database.prepare(sql)))
       return statement.all(...parameters)
     } catch (error) {
       if (!isCorrupt(error)) throw error

@@ -22,24 +22,24 @@ export interface LogThread {
 
 /** Runs commands until one fails permanently. Runs on the thread that has the file open. */
 export class CommandRunner {
-  readonly #reopen: () => SqliteEngine
-  #engine: SqliteEngine
-  #failed: FailureReason | undefined
+  private readonly reopen: () => SqliteEngine
+  private engine: SqliteEngine
+  private failed: FailureReason | undefined
 
   constructor(engine: SqliteEngine, reopen: () => SqliteEngine) {
-    this.#engine = engine
-    this.#reopen = reopen
+    this.engine = engine
+    this.reopen = reopen
   }
 
   run(command: Command): { readonly failure: FailureReason | undefined; readonly value: CommandResult } {
-    if (this.#failed !== undefined) return { failure: this.#failed, value: undefined }
+    if (this.failed !== undefined) return { failure: this.failed, value: undefined }
     try {
       // Never close a failed log: that would write to a disk that cannot be trusted.
-      if (command.op === "close") this.#engine.close()
-      else return { failure: undefined, value: this.#runOpen(command) }
+      if (command.op === "close") this.engine.close()
+      else return { failure: undefined, value: this.runOpen(command) }
       return { failure: undefined, value: undefined }
     } catch (error) {
-      return { failure: this.#recordFailure(error), value: undefined }
+      return { failure: this.recordFailure(error), value: undefined }
     }
   }
 
@@ -48,30 +48,30 @@ export class CommandRunner {
    * file. In the old one, the node could not even replace the corrupted entries, because SQLite reads a page to change it.
    * A write that has failed has changed nothing, because it is a transaction.
    */
-  #runOpen(command: Exclude<Command, { op: "close" }>): CommandResult {
+  private runOpen(command: Exclude<Command, { op: "close" }>): CommandResult {
     try {
-      return this.#engine.run(command)
+      return this.engine.run(command)
     } catch (error) {
       if (!(error instanceof Failure) || !isCorrupt(error.cause)) throw error
     }
-    this.#engine.close()
-    this.#engine = this.#reopen()
-    return this.#engine.run(command)
+    this.engine.close()
+    this.engine = this.reopen()
+    return this.engine.run(command)
   }
 
   /** Call it after sending the responses. If it fails, the next command reports the error. */
   runCheckpoint(): void {
-    if (this.#failed !== undefined) return
+    if (this.failed !== undefined) return
     try {
-      this.#engine.checkpoint()
+      this.engine.checkpoint()
     } catch (error) {
-      this.#recordFailure(error)
+      this.recordFailure(error)
     }
   }
 
-  #recordFailure(error: unknown): FailureReason {
+  private recordFailure(error: unknown): FailureReason {
     const { reason } = failureOf(error, "write")
-    if (isFinalReason(reason)) this.#failed = reason
+    if (isFinalReason(reason)) this.failed = reason
     return reason
   }
 }

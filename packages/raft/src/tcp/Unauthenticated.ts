@@ -32,73 +32,73 @@ const nameOf = (socket: Socket): Name =>
   socket.remotePort === undefined ? socket : `${socket.localAddress} ${socket.remotePort}`
 
 export class Unauthenticated {
-  readonly #options: Options
+  private readonly options: Options
   /** The connections of each address by their names, the oldest first. No address has none. */
-  readonly #byAddress = new Map<string, Map<Name, Pending>>()
-  readonly #closed = new WeakSet<Socket>()
-  #size = 0
+  private readonly byAddress = new Map<string, Map<Name, Pending>>()
+  private readonly closed = new WeakSet<Socket>()
+  private size = 0
 
   constructor(options: Options) {
-    this.#options = options
+    this.options = options
   }
 
   /** Call it with each new connection, before any TLS handshake. */
   add(socket: Socket): void {
-    const { handshakeMillis, maxConnections } = this.#options
+    const { handshakeMillis, maxConnections } = this.options
     const address = socket.remoteAddress ?? (socket.localAddress === undefined ? "" : undefined)
     // The client has closed the connection already.
     if (address === undefined || socket.destroyed) return void socket.destroy()
-    if (this.#size >= maxConnections) this.#closeOne()
+    if (this.size >= maxConnections) this.closeOne()
     const name = nameOf(socket)
     const late = () =>
-      this.#close(address, name, "handshakeMillis", `it did not authenticate within ${handshakeMillis} ms`)
-    this.#remove(address, name)?.destroy()
+      this.close(address, name, "handshakeMillis", `it did not authenticate within ${handshakeMillis} ms`)
+    this.remove(address, name)?.destroy()
     const pending = { socket, timer: setTimeout(late, Math.min(handshakeMillis, maxTimerMillis)).unref() }
-    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Map<Name, Pending>()).set(name, pending))
-    this.#size++
+    this.byAddress.set(address, (this.byAddress.get(address) ?? new Map<Name, Pending>()).set(name, pending))
+    this.size++
     socket.once("close", () => {
-      if (this.#byAddress.get(address)?.get(name) === pending) this.#remove(address, name)
+      if (this.byAddress.get(address)?.get(name) === pending) this.remove(address, name)
     })
   }
 
   /** Ends the time limit of a connection that has said who it is, and waits for the server. It still counts. */
   waits(socket: Socket): void {
-    clearTimeout(this.#byAddress.get(socket.remoteAddress ?? "")?.get(nameOf(socket))?.timer)
+    clearTimeout(this.byAddress.get(socket.remoteAddress ?? "")?.get(nameOf(socket))?.timer)
   }
 
   /** Lets a connection stay. `socket` may be the TLS socket on top of the one that was added. */
   authenticated(socket: Socket): void {
-    this.#remove(socket.remoteAddress ?? "", nameOf(socket))
+    this.remove(socket.remoteAddress ?? "", nameOf(socket))
   }
 
   /** Whether this socket was closed here. */
   hasClosed(socket: Socket): boolean {
-    return this.#closed.has(socket)
+    return this.closed.has(socket)
   }
 
-  #closeOne(): void {
+  private closeOne(): void {
     let most: { readonly address: string; readonly size: number } | undefined
-    for (const [address, { size }] of this.#byAddress) if (size > (most?.size ?? 0)) most = { address, size }
+    for (const [address, { size }] of this.byAddress) if (size > (most?.size ?? 0)) most = { address, size }
     if (most === undefined) return
-    const [oldest] = this.#byAddress.get(most.address)!.keys()
-    const message = `it was the oldest of ${this.#size} connections that had not authenticated`
-    this.#close(most.address, oldest!, "maxConnections", message)
+    const [oldest] = this.byAddress.get(most.address)!.keys()
+    const message = `it was the oldest of ${this.size} connections that had not authenticated`
+    this.close(most.address, oldest!, "maxConnections", message)
   }
 
-  #close(address: string, name: Name, limit: "maxConnections" | "handshakeMillis", message: string): void {
-    const socket = this.#remove(address, name)
-    if (socket !== undefined) this.#closed.add(socket.destroy())
-    this.#options.onClosed(limit, address, message)
+  private close(address: string, name: Name, limit: "maxConnections" | "handshakeMillis", message: string): void {
+    const socket = this.remove(address, name)
+    if (socket !== undefined) this.closed.add(socket.destroy())
+    this.options.onClosed(limit, address, message)
   }
 
-  #remove(address: string, name: Name): Socket | undefined {
-    const ofAddress = this.#byAddress.get(address)
+  private remove(address: string, name: Name): Socket | undefined {
+    const ofAddress = this.byAddress.get(address)
     const pending = ofAddress?.get(name)
     if (ofAddress === undefined || pending === undefined) return undefined
     clearTimeout(pending.timer)
     ofAddress.delete(name)
-    if (ofAddress.size === 0) this.#byAddress.delete(address)
-    this.#size--
+    if (ofAddress.size === 0) this.byAddress.delete(address)
+    this.size--
     return pending.socket
   }
 }

@@ -49,48 +49,48 @@ export const validate = <I, O>(history: History<I, O>): void => {
 
 /** Records one history by counting events. Each call and each return gets the next number, so no two are equal. */
 export class HistoryRecorder<I, O> {
-  #events = 0
-  readonly #open = new Map<number, { readonly client: string; readonly call: number; readonly input: I }>()
-  readonly #done: Array<Operation<I, O>> = []
-  #nextId = 0
+  private events = 0
+  private readonly open = new Map<number, { readonly client: string; readonly call: number; readonly input: I }>()
+  private readonly done: Array<Operation<I, O>> = []
+  private nextId = 0
 
   /** Records a call. Pass the returned number to `ok`, `failed` or `unknown`. */
   call(client: string, input: I): number {
-    const id = this.#nextId++
-    this.#open.set(id, { client, call: this.#events++, input })
+    const id = this.nextId++
+    this.open.set(id, { client, call: this.events++, input })
     return id
   }
 
   /** Records the answer of an operation. */
   ok(id: number, output: O): void {
-    this.#done.push({ id, ...this.#take(id), returned: this.#events++, output })
+    this.done.push({ id, ...this.take(id), returned: this.events++, output })
   }
 
   /** Removes an operation that certainly had no effect and never will. */
   failed(id: number): void {
-    this.#take(id)
+    this.take(id)
   }
 
   /** Records that there was no clear answer. Optional: open operations count as unknown anyway. */
   unknown(id: number): void {
-    this.#done.push({ id, ...this.#take(id), returned: undefined, output: unknown })
+    this.done.push({ id, ...this.take(id), returned: undefined, output: unknown })
   }
 
   /** Returns all operations so far in call order. Open ones count as unknown. Cost: O(n log n). */
   history(): History<I, O> {
-    const open = Array.from(this.#open, ([id, call]): Operation<I, O> => ({
+    const open = Array.from(this.open, ([id, call]): Operation<I, O> => ({
       id,
       ...call,
       returned: undefined,
       output: unknown
     }))
-    return [...this.#done, ...open].sort((a, b) => a.call - b.call)
+    return [...this.done, ...open].sort((a, b) => a.call - b.call)
   }
 
-  #take(id: number): { readonly client: string; readonly call: number; readonly input: I } {
-    const open = this.#open.get(id)
+  private take(id: number): { readonly client: string; readonly call: number; readonly input: I } {
+    const open = this.open.get(id)
     if (open === undefined) throw new HistoryMalformed(`operation ${id} is not open: never called, or closed before`)
-    this.#open.delete(id)
+    this.open.delete(id)
     return open
   }
 }

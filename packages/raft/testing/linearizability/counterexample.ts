@@ -48,22 +48,22 @@ const asUnknown = <I, O>(operation: Operation<I, O>): Operation<I, O> => ({
 })
 
 class Shrinker<S, I, O> {
-  readonly #model: Model<S, I, O>
-  readonly #spent: Spent = { steps: 0, startedAt: 0 }
+  private readonly model: Model<S, I, O>
+  private readonly spent: Spent = { steps: 0, startedAt: 0 }
   minimal = true
 
   constructor(model: Model<S, I, O>) {
-    this.#model = model
+    this.model = model
   }
 
   /** True only if there is certainly no valid order. */
-  #hasNoOrder(operations: Operations<I, O>, maxSteps = maxShrinkSteps): boolean {
-    if (this.#spent.steps > maxShrinkStepsAll) {
+  private hasNoOrder(operations: Operations<I, O>, maxSteps = maxShrinkSteps): boolean {
+    if (this.spent.steps > maxShrinkStepsAll) {
       this.minimal = false
       return false
     }
-    const limits: Limits = { maxSteps: this.#spent.steps + maxSteps, maxConfigurations: maxSteps }
-    const found = search(this.#model, operations, limits, this.#spent)
+    const limits: Limits = { maxSteps: this.spent.steps + maxSteps, maxConfigurations: maxSteps }
+    const found = search(this.model, operations, limits, this.spent)
     if (found._tag === "GaveUp") this.minimal = false
     return found._tag === "NoOrder"
   }
@@ -77,27 +77,27 @@ class Shrinker<S, I, O> {
     let high = returns.length - 1
     while (low < high) {
       const middle = (low + high) >>> 1
-      if (this.#hasNoOrder(cut(operations, returns[middle]!), 10 * maxShrinkSteps)) high = middle
+      if (this.hasNoOrder(cut(operations, returns[middle]!), 10 * maxShrinkSteps)) high = middle
       else low = middle + 1
     }
     const prefix = cut(operations, returns[high] ?? Infinity)
-    return this.#hasNoOrder(prefix, 10 * maxShrinkSteps) ? prefix : operations
+    return this.hasNoOrder(prefix, 10 * maxShrinkSteps) ? prefix : operations
   }
 
   /** Weakens halves, quarters, and finally single operations (Zeller's delta debugging). The result is still broken. */
   weaken(operations: Operations<I, O>): { readonly core: Operations<I, O>; readonly powerless: Operations<I, O> } {
     let strong = operations.filter(({ output }) => output !== unknown).sort((a, b) => a.call - b.call)
     let weak: Operations<I, O> = operations.filter(
-      ({ input, output }) => output === unknown && !this.#model.observes(input, unknown)
+      ({ input, output }) => output === unknown && !this.model.observes(input, unknown)
     )
     for (let size = strong.length >>> 1; size >= 1; size >>>= 1) {
       for (let from = 0; from < strong.length;) {
         const rest = [...strong.slice(0, from), ...strong.slice(from + size)]
         const weakened = strong
           .slice(from, from + size)
-          .filter(({ input, output }) => !this.#model.observes(input, output))
+          .filter(({ input, output }) => !this.model.observes(input, output))
         const nextWeak = [...weak, ...weakened.map(asUnknown)]
-        if (rest.length > 0 && this.#hasNoOrder([...rest, ...nextWeak])) {
+        if (rest.length > 0 && this.hasNoOrder([...rest, ...nextWeak])) {
           strong = rest
           weak = nextWeak
         } else from += size

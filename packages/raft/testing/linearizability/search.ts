@@ -64,224 +64,222 @@ export const search = <S, I, O>(
 ): Found<I, O> => new Search(model, operations, limits, spent).run()
 
 class Search<S, I, O> {
-  readonly #model: Model<S, I, O>
-  readonly #limits: Limits
-  readonly #spent: Spent
+  private readonly model: Model<S, I, O>
+  private readonly limits: Limits
+  private readonly spent: Spent
   /** Answered operations by call time, then the unknown ones by call time. */
-  readonly #answered: ReadonlyArray<Operation<I, O>>
-  readonly #unknowns: ReadonlyArray<Operation<I, O>>
+  private readonly answered: ReadonlyArray<Operation<I, O>>
+  private readonly unknowns: ReadonlyArray<Operation<I, O>>
   /** 1 for each answered operation that changes nothing. */
-  readonly #changesNothing: Uint8Array
+  private readonly changesNothing: Uint8Array
   /** Of several possible operations, the search tries the one with the lowest rank first. */
-  readonly #rank: Float64Array
+  private readonly rank: Float64Array
   /** For each unknown operation, the nearest earlier one with the same input, or -1. */
-  readonly #sameBefore: Int32Array
+  private readonly sameBefore: Int32Array
   /** See `Model.deadEnd`. */
-  readonly #deadEnd: ((state: S, input: I) => boolean) | undefined
+  private readonly deadEnd: ((state: S, input: I) => boolean) | undefined
   /** Doubly linked list of the call and return events of answered operations that are not placed yet. */
-  readonly #after: Int32Array
-  readonly #before: Int32Array
-  /** Bit sets of the operations that are in `#order`: the answered and the unknown ones. */
-  readonly #placedAnswered: Uint32Array
-  readonly #placedUnknowns: Uint32Array
+  private readonly after: Int32Array
+  private readonly before: Int32Array
+  /** Bit sets of the operations that are in `order`: the answered and the unknown ones. */
+  private readonly placedAnswered: Uint32Array
+  private readonly placedUnknowns: Uint32Array
   /** The configurations that the search has reached, each with the unknown operations placed. */
-  readonly #seen = new Map<string, Array<Uint32Array>>()
-  readonly #order: Array<number> = []
-  #configurations = 0
-  #rounds = 0
-  #answeredPlaced = 0
-  /** The highest index of an answered operation in `#order`. */
-  #highest = -1
-  #deepest: ReadonlyArray<number> = []
-  #deepestAnswered = -1
+  private readonly seen = new Map<string, Array<Uint32Array>>()
+  private readonly order: Array<number> = []
+  private configurations = 0
+  private rounds = 0
+  private answeredPlaced = 0
+  /** The highest index of an answered operation in `order`. */
+  private highest = -1
+  private deepest: ReadonlyArray<number> = []
+  private deepestAnswered = -1
 
   constructor(model: Model<S, I, O>, operations: ReadonlyArray<Operation<I, O>>, limits: Limits, spent: Spent) {
-    this.#model = model
-    this.#limits = limits
-    this.#spent = spent
+    this.model = model
+    this.limits = limits
+    this.spent = spent
     const byCall = operations.toSorted((a, b) => a.call - b.call)
-    this.#answered = byCall.filter((operation) => operation.output !== unknown)
+    this.answered = byCall.filter((operation) => operation.output !== unknown)
     const unknowns = byCall.filter(
       (operation) => operation.output === unknown && !model.observes(operation.input, unknown)
     )
-    this.#unknowns = model.useful === undefined ? unknowns : model.useful(unknowns, this.#answered)
-    const count = this.#answered.length
-    this.#changesNothing = Uint8Array.from(this.#answered, ({ input, output }) =>
-      model.observes(input, output) ? 1 : 0
-    )
+    this.unknowns = model.useful === undefined ? unknowns : model.useful(unknowns, this.answered)
+    const count = this.answered.length
+    this.changesNothing = Uint8Array.from(this.answered, ({ input, output }) => (model.observes(input, output) ? 1 : 0))
     const hint = model.hint?.(operations)
-    this.#rank = Float64Array.from(this.#answered, (operation) => hint?.(operation) ?? operation.returned ?? Infinity)
-    this.#deadEnd = model.deadEnd?.(operations)
-    this.#sameBefore = sameInputBefore(this.#unknowns)
-    this.#placedAnswered = new Uint32Array((count >>> 5) + 1)
-    this.#placedUnknowns = new Uint32Array((this.#unknowns.length + 31) >>> 5)
-    this.#after = new Int32Array(2 * count + 1).fill(-1)
-    this.#before = new Int32Array(2 * count + 1).fill(-1)
-    this.#linkEvents()
+    this.rank = Float64Array.from(this.answered, (operation) => hint?.(operation) ?? operation.returned ?? Infinity)
+    this.deadEnd = model.deadEnd?.(operations)
+    this.sameBefore = sameInputBefore(this.unknowns)
+    this.placedAnswered = new Uint32Array((count >>> 5) + 1)
+    this.placedUnknowns = new Uint32Array((this.unknowns.length + 31) >>> 5)
+    this.after = new Int32Array(2 * count + 1).fill(-1)
+    this.before = new Int32Array(2 * count + 1).fill(-1)
+    this.linkEvents()
   }
 
   run(): Found<I, O> {
     const frames: Array<Frame<S>> = []
-    const first = this.#placeCertain(this.#model.initial, 0)
-    if (first === "ordered") return this.#found()
+    const first = this.placeCertain(this.model.initial, 0)
+    if (first === "ordered") return this.found()
     if (first !== undefined) frames.push(first)
     for (let frame = frames.at(-1); frame !== undefined; frame = frames.at(-1)) {
-      const limit = this.#exceeded()
+      const limit = this.exceeded()
       if (limit !== undefined) return { _tag: "GaveUp", limit }
       const candidate = frame.candidates[frame.next++]
       if (candidate === undefined) {
-        this.#noteDeepest()
-        this.#undoTo(frame.orderLength)
-        this.#highest = frame.highest
+        this.noteDeepest()
+        this.undoTo(frame.orderLength)
+        this.highest = frame.highest
         frames.pop()
         continue
       }
-      const next = this.#step(frame, candidate)
+      const next = this.step(frame, candidate)
       if (next === illegal) continue
-      const orderLength = this.#order.length
-      const highest = this.#highest
-      this.#place(candidate)
-      const entered = this.#placeCertain(next, orderLength, highest)
-      if (entered === "ordered") return this.#found()
+      const orderLength = this.order.length
+      const highest = this.highest
+      this.place(candidate)
+      const entered = this.placeCertain(next, orderLength, highest)
+      if (entered === "ordered") return this.found()
       if (entered === undefined) {
-        this.#undoTo(orderLength)
-        this.#highest = highest
+        this.undoTo(orderLength)
+        this.highest = highest
       } else frames.push(entered)
     }
-    return { _tag: "NoOrder", deepest: this.#deepest.map((index) => this.#operation(index)) }
+    return { _tag: "NoOrder", deepest: this.deepest.map((index) => this.operation(index)) }
   }
 
   /** Places all operations that need no choice. Returns a frame, or `undefined` if this was reached before. */
-  #placeCertain(state: S, orderLength: number, highest = -1): Frame<S> | "ordered" | undefined {
-    let node = this.#after[head]!
+  private placeCertain(state: S, orderLength: number, highest = -1): Frame<S> | "ordered" | undefined {
+    let node = this.after[head]!
     while (node !== -1 && (node & 1) === 1) {
       const index = node >> 1
-      const { input, output } = this.#answered[index]!
-      const before = this.#before[node]!
-      if (this.#changesNothing[index] === 1) this.#spent.steps++
-      if (this.#changesNothing[index] === 1 && this.#model.step(state, input, output) !== illegal) {
-        this.#place(index)
+      const { input, output } = this.answered[index]!
+      const before = this.before[node]!
+      if (this.changesNothing[index] === 1) this.spent.steps++
+      if (this.changesNothing[index] === 1 && this.model.step(state, input, output) !== illegal) {
+        this.place(index)
         // Continue after `before`: the event that followed the call may be its own return, which was removed with it.
-        node = this.#after[before]!
-      } else node = this.#after[node]!
+        node = this.after[before]!
+      } else node = this.after[node]!
     }
-    if (this.#answeredPlaced === this.#answered.length) return "ordered"
-    const stateKey = this.#model.stateKey(state)
-    if (this.#wasReachedBefore(stateKey)) {
-      this.#noteDeepest()
+    if (this.answeredPlaced === this.answered.length) return "ordered"
+    const stateKey = this.model.stateKey(state)
+    if (this.wasReachedBefore(stateKey)) {
+      this.noteDeepest()
       return undefined
     }
     // `node` is the first remaining return. Any operation called after it must wait for that operation.
-    return { state, stateKey, candidates: this.#candidates(node), next: 0, orderLength, highest }
+    return { state, stateKey, candidates: this.candidates(node), next: 0, orderLength, highest }
   }
 
-  #candidates(firstReturn: number): ReadonlyArray<number> {
+  private candidates(firstReturn: number): ReadonlyArray<number> {
     const candidates: Array<number> = []
-    for (let node = this.#after[head]!; node !== firstReturn; node = this.#after[node]!) {
-      if (this.#changesNothing[node >> 1] === 0) candidates.push(node >> 1)
+    for (let node = this.after[head]!; node !== firstReturn; node = this.after[node]!) {
+      if (this.changesNothing[node >> 1] === 0) candidates.push(node >> 1)
     }
-    candidates.sort((a, b) => this.#rank[a]! - this.#rank[b]!)
-    const deadline = this.#answered[(firstReturn >> 1) - 1]!.returned!
-    for (let index = 0; index < this.#unknowns.length && this.#unknowns[index]!.call <= deadline; index++) {
-      const earlier = this.#sameBefore[index]!
-      if (!this.#isUnknownPlaced(index) && (earlier === -1 || this.#isUnknownPlaced(earlier)))
-        candidates.push(this.#answered.length + index)
+    candidates.sort((a, b) => this.rank[a]! - this.rank[b]!)
+    const deadline = this.answered[(firstReturn >> 1) - 1]!.returned!
+    for (let index = 0; index < this.unknowns.length && this.unknowns[index]!.call <= deadline; index++) {
+      const earlier = this.sameBefore[index]!
+      if (!this.isUnknownPlaced(index) && (earlier === -1 || this.isUnknownPlaced(earlier)))
+        candidates.push(this.answered.length + index)
     }
     return candidates
   }
 
-  #step(frame: Frame<S>, candidate: number): S | typeof illegal {
-    const { input, output } = this.#operation(candidate)
-    this.#spent.steps++
-    if (this.#deadEnd?.(frame.state, input) === true) return illegal
-    const next = this.#model.step(frame.state, input, output)
-    if (next === illegal || candidate < this.#answered.length) return next
-    return this.#model.stateKey(next) === frame.stateKey ? illegal : next
+  private step(frame: Frame<S>, candidate: number): S | typeof illegal {
+    const { input, output } = this.operation(candidate)
+    this.spent.steps++
+    if (this.deadEnd?.(frame.state, input) === true) return illegal
+    const next = this.model.step(frame.state, input, output)
+    if (next === illegal || candidate < this.answered.length) return next
+    return this.model.stateKey(next) === frame.stateKey ? illegal : next
   }
 
   /** Stores the configuration. True if it was reached before, or one with at least as many choices left. */
-  #wasReachedBefore(stateKey: string): boolean {
-    const lowest = this.#after[head]! >> 1
+  private wasReachedBefore(stateKey: string): boolean {
+    const lowest = this.after[head]! >> 1
     let key = String.fromCharCode(lowest & 0xffff, lowest >>> 16)
-    for (let word = lowest >>> 5; word <= this.#highest >>> 5 && this.#highest >= 0; word++) {
-      key += String.fromCharCode(this.#placedAnswered[word]! & 0xffff, this.#placedAnswered[word]! >>> 16)
+    for (let word = lowest >>> 5; word <= this.highest >>> 5 && this.highest >= 0; word++) {
+      key += String.fromCharCode(this.placedAnswered[word]! & 0xffff, this.placedAnswered[word]! >>> 16)
     }
     key += `|${stateKey}`
     // States can be long (a queue), so their length counts towards the limit.
     const weight = 1 + (key.length >> 6)
-    this.#spent.steps += weight - 1
-    const visits = this.#seen.get(key)
+    this.spent.steps += weight - 1
+    const visits = this.seen.get(key)
     if (visits === undefined) {
-      this.#seen.set(key, [this.#placedUnknowns.slice()])
-      this.#configurations += weight
+      this.seen.set(key, [this.placedUnknowns.slice()])
+      this.configurations += weight
       return false
     }
-    this.#spent.steps += visits.length
-    if (visits.some((visit) => visit.every((word, index) => (word & ~this.#placedUnknowns[index]!) === 0))) return true
-    visits.push(this.#placedUnknowns.slice())
-    this.#configurations += weight
+    this.spent.steps += visits.length
+    if (visits.some((visit) => visit.every((word, index) => (word & ~this.placedUnknowns[index]!) === 0))) return true
+    visits.push(this.placedUnknowns.slice())
+    this.configurations += weight
     return false
   }
 
-  #place(index: number): void {
-    this.#order.push(index)
-    const unknownIndex = index - this.#answered.length
+  private place(index: number): void {
+    this.order.push(index)
+    const unknownIndex = index - this.answered.length
     if (unknownIndex >= 0) {
-      this.#placedUnknowns[unknownIndex >>> 5]! |= 1 << (unknownIndex & 31)
+      this.placedUnknowns[unknownIndex >>> 5]! |= 1 << (unknownIndex & 31)
       return
     }
-    this.#unlink(callNode(index))
-    this.#unlink(returnNode(index))
-    this.#placedAnswered[index >>> 5]! |= 1 << (index & 31)
-    this.#answeredPlaced++
-    if (index > this.#highest) this.#highest = index
+    this.unlink(callNode(index))
+    this.unlink(returnNode(index))
+    this.placedAnswered[index >>> 5]! |= 1 << (index & 31)
+    this.answeredPlaced++
+    if (index > this.highest) this.highest = index
   }
 
-  #undoTo(length: number): void {
-    while (this.#order.length > length) {
-      const index = this.#order.pop()!
-      const unknownIndex = index - this.#answered.length
+  private undoTo(length: number): void {
+    while (this.order.length > length) {
+      const index = this.order.pop()!
+      const unknownIndex = index - this.answered.length
       if (unknownIndex >= 0) {
-        this.#placedUnknowns[unknownIndex >>> 5]! &= ~(1 << (unknownIndex & 31))
+        this.placedUnknowns[unknownIndex >>> 5]! &= ~(1 << (unknownIndex & 31))
         continue
       }
-      this.#relink(returnNode(index))
-      this.#relink(callNode(index))
-      this.#placedAnswered[index >>> 5]! &= ~(1 << (index & 31))
-      this.#answeredPlaced--
+      this.relink(returnNode(index))
+      this.relink(callNode(index))
+      this.placedAnswered[index >>> 5]! &= ~(1 << (index & 31))
+      this.answeredPlaced--
     }
   }
 
   /** Keeps the order that explains the most operations. Called just before undoing a step. */
-  #noteDeepest(): void {
-    if (this.#answeredPlaced <= this.#deepestAnswered) return
-    this.#deepestAnswered = this.#answeredPlaced
-    this.#deepest = this.#order.slice()
+  private noteDeepest(): void {
+    if (this.answeredPlaced <= this.deepestAnswered) return
+    this.deepestAnswered = this.answeredPlaced
+    this.deepest = this.order.slice()
   }
 
-  #exceeded(): "maxSteps" | "maxConfigurations" | "maxMillis" | undefined {
-    if (this.#spent.steps > this.#limits.maxSteps) return "maxSteps"
-    if (this.#configurations > this.#limits.maxConfigurations) return "maxConfigurations"
-    const { maxMillis, now } = this.#limits
-    if (maxMillis === undefined || now === undefined || (this.#rounds++ & 63) !== 0) return undefined
-    return now() - this.#spent.startedAt > maxMillis ? "maxMillis" : undefined
+  private exceeded(): "maxSteps" | "maxConfigurations" | "maxMillis" | undefined {
+    if (this.spent.steps > this.limits.maxSteps) return "maxSteps"
+    if (this.configurations > this.limits.maxConfigurations) return "maxConfigurations"
+    const { maxMillis, now } = this.limits
+    if (maxMillis === undefined || now === undefined || (this.rounds++ & 63) !== 0) return undefined
+    return now() - this.spent.startedAt > maxMillis ? "maxMillis" : undefined
   }
 
-  #found(): Found<I, O> {
-    return { _tag: "Order", order: this.#order.map((index) => this.#operation(index)) }
+  private found(): Found<I, O> {
+    return { _tag: "Order", order: this.order.map((index) => this.operation(index)) }
   }
 
-  #operation(index: number): Operation<I, O> {
-    return index < this.#answered.length ? this.#answered[index]! : this.#unknowns[index - this.#answered.length]!
+  private operation(index: number): Operation<I, O> {
+    return index < this.answered.length ? this.answered[index]! : this.unknowns[index - this.answered.length]!
   }
 
-  #isUnknownPlaced(unknownIndex: number): boolean {
-    return (this.#placedUnknowns[unknownIndex >>> 5]! & (1 << (unknownIndex & 31))) !== 0
+  private isUnknownPlaced(unknownIndex: number): boolean {
+    return (this.placedUnknowns[unknownIndex >>> 5]! & (1 << (unknownIndex & 31))) !== 0
   }
 
-  #linkEvents(): void {
+  private linkEvents(): void {
     const events: Array<{ readonly node: number; readonly time: number }> = []
-    for (const [index, operation] of this.#answered.entries()) {
+    for (const [index, operation] of this.answered.entries()) {
       events.push({ node: callNode(index), time: operation.call })
       events.push({ node: returnNode(index), time: operation.returned! })
     }
@@ -289,23 +287,23 @@ class Search<S, I, O> {
     events.sort((a, b) => a.time - b.time || (b.node & 1) - (a.node & 1) || a.node - b.node)
     let last = head
     for (const { node } of events) {
-      this.#after[last] = node
-      this.#before[node] = last
+      this.after[last] = node
+      this.before[node] = last
       last = node
     }
   }
 
-  #unlink(node: number): void {
-    const before = this.#before[node]!
-    const after = this.#after[node]!
-    this.#after[before] = after
-    if (after !== -1) this.#before[after] = before
+  private unlink(node: number): void {
+    const before = this.before[node]!
+    const after = this.after[node]!
+    this.after[before] = after
+    if (after !== -1) this.before[after] = before
   }
 
-  #relink(node: number): void {
-    const after = this.#after[node]!
-    this.#after[this.#before[node]!] = node
-    if (after !== -1) this.#before[after] = node
+  private relink(node: number): void {
+    const after = this.after[node]!
+    this.after[this.before[node]!] = node
+    if (after !== -1) this.before[after] = node
   }
 }
 

@@ -9,8 +9,8 @@ const windowMillis = 60_000
 const maxAddresses = 1_000
 
 export class LoginLimit {
-  readonly #counts = new Map<string | undefined, number>()
-  #endMillis = Number.NEGATIVE_INFINITY
+  private readonly counts = new Map<string | undefined, number>()
+  private endMillis = Number.NEGATIVE_INFINITY
 
   /**
    * Counts a login before its token is checked, so concurrent ones can't slip past. Call `undo` if the token is right.
@@ -20,14 +20,14 @@ export class LoginLimit {
     address: string | undefined,
     nowMillis: number
   ): { readonly undo: () => void } | { readonly waitMillis: number } {
-    const counts = this.#counts
-    if (nowMillis >= this.#endMillis) {
+    const counts = this.counts
+    if (nowMillis >= this.endMillis) {
       counts.clear()
-      this.#endMillis = nowMillis + windowMillis
+      this.endMillis = nowMillis + windowMillis
     }
     const key = counts.has(address) || counts.size < maxAddresses ? address : undefined
     const count = counts.get(key) ?? 0
-    if (count >= maxWrongTokens) return { waitMillis: this.#endMillis - nowMillis }
+    if (count >= maxWrongTokens) return { waitMillis: this.endMillis - nowMillis }
     counts.set(key, count + 1)
     return { undo: () => void counts.set(key, Math.max(0, (counts.get(key) ?? 0) - 1)) }
   }

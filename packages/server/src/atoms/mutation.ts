@@ -20,23 +20,23 @@ import type { Client, Result, Updates, View } from "./view.ts"
 
 /** Combines the overlapping calls of one atom into one result: the first failure, or else that of the newest call. */
 class Calls<A> {
-  #started = 0
-  #open = 0
-  #outcome: Result<A> = AsyncResult.initial()
+  private started = 0
+  private open = 0
+  private outcome: Result<A> = AsyncResult.initial()
 
   get result(): Result<A> {
-    return this.#open === 0 ? this.#outcome : AsyncResult.waiting(this.#outcome)
+    return this.open === 0 ? this.outcome : AsyncResult.waiting(this.outcome)
   }
 
   /** Returns the function that ends the call. */
   start(): (exit: Exit.Exit<A, unknown>) => void {
-    if (this.#open++ === 0) this.#outcome = AsyncResult.initial()
-    const number = ++this.#started
+    if (this.open++ === 0) this.outcome = AsyncResult.initial()
+    const number = ++this.started
     return (exit) => {
-      this.#open--
+      this.open--
       // The success of another call must not hide a failure.
-      if (this.#outcome._tag === "Failure") return
-      if (exit._tag === "Failure" || number === this.#started) this.#outcome = AsyncResult.fromExit(exit)
+      if (this.outcome._tag === "Failure") return
+      if (exit._tag === "Failure" || number === this.started) this.outcome = AsyncResult.fromExit(exit)
     }
   }
 }

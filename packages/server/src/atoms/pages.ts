@@ -27,42 +27,42 @@ const isOutage = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "Unavailable" && error.isRetryable
 
 class Pager<A> {
-  #list: Paging.List<A> = Paging.initial
+  private list: Paging.List<A> = Paging.initial
   /** What the user sees. */
-  #shown: Loaded<A> | undefined
+  private shown: Loaded<A> | undefined
   /**
    * Whether the list is loading again from its first page, after the server has refused a cursor, and is still shorter
-   * than `#shown`.
+   * than `shown`.
    */
-  #isReloading = false
+  private isReloading = false
   /**
    * The key of the page whose cursor the server has refused. If that page fails once more, its cursors were not the
    * cause.
    */
-  #refusedKey: string | undefined
-  readonly #pages = new Map<Paging.Span, OpenPage<A>>()
-  readonly #live: LiveClient
-  readonly #queryOf: QueryOf<A>
+  private refusedKey: string | undefined
+  private readonly pages = new Map<Paging.Span, OpenPage<A>>()
+  private readonly live: LiveClient
+  private readonly queryOf: QueryOf<A>
 
   constructor(live: LiveClient, queryOf: QueryOf<A>) {
-    this.#live = live
-    this.#queryOf = queryOf
+    this.live = live
+    this.queryOf = queryOf
   }
 
   loadMore(): void {
-    this.#list = Paging.loadMore(this.#list)
+    this.list = Paging.loadMore(this.list)
   }
 
   /** Keeps these pages open, and no others. */
   keep(spans: ReadonlyArray<Paging.Span>): void {
     for (const span of spans) {
-      if (this.#pages.has(span)) continue
-      const query = this.#queryOf(span)
-      this.#pages.set(span, { query, close: this.#live.subscribe(query), hasLoaded: false })
+      if (this.pages.has(span)) continue
+      const query = this.queryOf(span)
+      this.pages.set(span, { query, close: this.live.subscribe(query), hasLoaded: false })
     }
-    for (const [span, { close }] of this.#pages) {
+    for (const [span, { close }] of this.pages) {
       if (spans.includes(span)) continue
-      this.#pages.delete(span)
+      this.pages.delete(span)
       close()
     }
   }
@@ -72,43 +72,43 @@ class Pager<A> {
    * if it was loaded before, but has no result in this snapshot.
    */
   read(snapshot: Snapshot): Result<Loaded<A>> {
-    const { spans } = this.#list
+    const { spans } = this.list
     this.keep(spans)
     const results = new Map<Paging.Span, Paging.Page<A>>()
     let isBlocked = false
-    for (const [span, page] of this.#pages) {
+    for (const [span, page] of this.pages) {
       const exit = snapshot.get(page.query)
       // In a long outage, a query without a result fails until the server is back. That must not blank the loaded pages.
-      const isLate = exit && this.#shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
+      const isLate = exit && this.shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
       if (exit === undefined || isLate) isBlocked ||= page.hasLoaded
       else if (exit._tag === "Success") {
         results.set(span, exit.value)
         page.hasLoaded = true
-        if (page.query.key === this.#refusedKey) this.#refusedKey = undefined
-      } else if (page.query.key !== this.#refusedKey && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
+        if (page.query.key === this.refusedKey) this.refusedKey = undefined
+      } else if (page.query.key !== this.refusedKey && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
         // A deploy has rebuilt the index, so the cursors are void.
-        this.#refusedKey = page.query.key
-        this.#isReloading = true
-        this.#list = Paging.initial
+        this.refusedKey = page.query.key
+        this.isReloading = true
+        this.list = Paging.initial
         return this.read(snapshot)
       } else {
-        this.#shown = undefined
+        this.shown = undefined
         return AsyncResult.failure(exit.cause)
       }
     }
     // The list would end before a blocked page, and the browser would scroll. So the old list stays.
-    if (!isBlocked) this.#list = Paging.update(this.#list, (span) => results.get(span))
+    if (!isBlocked) this.list = Paging.update(this.list, (span) => results.get(span))
     // The snapshot may have the new pages already, if another list shows them.
-    if (this.#list.spans !== spans) return this.read(snapshot)
-    const { entries, hasMore, isLoading } = this.#list
-    if (this.#isReloading && !isLoading) {
-      this.#isReloading = hasMore && entries.length < (this.#shown?.entries.length ?? 0)
-      if (this.#isReloading) this.loadMore()
+    if (this.list.spans !== spans) return this.read(snapshot)
+    const { entries, hasMore, isLoading } = this.list
+    if (this.isReloading && !isLoading) {
+      this.isReloading = hasMore && entries.length < (this.shown?.entries.length ?? 0)
+      if (this.isReloading) this.loadMore()
       return this.read(snapshot)
     }
-    if (this.#shown === undefined && (isLoading || isBlocked)) return AsyncResult.initial(true)
-    if (this.#shown === undefined || !this.#isReloading) this.#shown = { entries, hasMore }
-    return AsyncResult.success(this.#shown, { waiting: isLoading || isBlocked })
+    if (this.shown === undefined && (isLoading || isBlocked)) return AsyncResult.initial(true)
+    if (this.shown === undefined || !this.isReloading) this.shown = { entries, hasMore }
+    return AsyncResult.success(this.shown, { waiting: isLoading || isBlocked })
   }
 }
 

@@ -85,30 +85,30 @@ export class Access {
   /** What the user may read. */
   readonly readable: ReadonlyArray<KeyRange>
   /** Cells that nobody else trusts, so the user may write anything to them. */
-  readonly #writable: ReadonlyArray<KeyRange>
-  readonly #sessions: ReadonlyArray<KeyRange>
-  readonly #tickets: ReadonlyArray<KeyRange>
-  readonly #latches: ReadonlyArray<KeyRange>
-  readonly #mayOpenSessions: boolean
-  readonly #reports: Key
+  private readonly writable: ReadonlyArray<KeyRange>
+  private readonly sessions: ReadonlyArray<KeyRange>
+  private readonly tickets: ReadonlyArray<KeyRange>
+  private readonly latches: ReadonlyArray<KeyRange>
+  private readonly mayOpenSessions: boolean
+  private readonly reports: Key
 
   constructor(user: string, rights: Rights) {
     const collections = collectionRanges(rights.write ?? [])
     const tickets = ticketRanges(rights)
     const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
-    this.#mayOpenSessions = mayHaveSessions(rights)
-    this.#reports = newReportsOf(user)
-    this.#writable = [...collections, ...(this.#mayOpenSessions ? own : [])]
-    this.#sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
-    this.#tickets = tickets.writable
-    this.#latches = latchRanges(rights)
+    this.mayOpenSessions = mayHaveSessions(rights)
+    this.reports = newReportsOf(user)
+    this.writable = [...collections, ...(this.mayOpenSessions ? own : [])]
+    this.sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
+    this.tickets = tickets.writable
+    this.latches = latchRanges(rights)
     this.readable = [
       ...collections,
       ...collectionRanges(rights.read ?? []),
       ...own,
-      ...this.#sessions,
+      ...this.sessions,
       ...tickets.readable,
-      ...this.#latches,
+      ...this.latches,
       only(SystemKeys.restoreMarker),
       only(SystemKeys.partitionMarker),
       only(StoreIdentity.originKey),
@@ -122,7 +122,7 @@ export class Access {
 
   /** Weft's own cells have no turns, so no turn delays a heartbeat or a lock. */
   mayTakeTurn({ keys }: TurnRequest): boolean {
-    return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.#writable, only(key)))
+    return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.writable, only(key)))
   }
 
   /** The first key of a request that the user may not read, or `undefined`. */
@@ -138,30 +138,30 @@ export class Access {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
     if (unreadable !== undefined) return unreadable
     for (const write of writes) {
-      const beyond = rangesOfWrite(write).find((range) => !isCovered(this.#writable, range))
-      if (beyond !== undefined && !this.#mayWriteSystemCell(write)) return beyond.start
+      const beyond = rangesOfWrite(write).find((range) => !isCovered(this.writable, range))
+      if (beyond !== undefined && !this.mayWriteSystemCell(write)) return beyond.start
     }
     return undefined
   }
 
-  /** Whether a write outside of `#writable` is one of those that the table at the top allows. */
-  #mayWriteSystemCell(write: Write): boolean {
+  /** Whether a write outside of `writable` is one of those that the table at the top allows. */
+  private mayWriteSystemCell(write: Write): boolean {
     switch (write._tag) {
       case "Set":
-        return this.#maySet(write.key, write.value)
+        return this.maySet(write.key, write.value)
       case "Append":
-        if (write.prefix === this.#reports) return write.suffix === "" && this.#mayReport(write.value)
+        if (write.prefix === this.reports) return write.suffix === "" && this.mayReport(write.value)
         // The stamp is not known yet, so it must not decide what kind of cell this is.
         return (
           write.suffix === "" &&
           partsOf(write.prefix) !== undefined &&
-          this.#maySet(write.prefix + stampBytes(0, 0), write.value)
+          this.maySet(write.prefix + stampBytes(0, 0), write.value)
         )
       case "Add":
-        return isCovered(this.#latches, only(write.key)) && isNames(write.key, 2)
+        return isCovered(this.latches, only(write.key)) && isNames(write.key, 2)
       case "Delete":
         // A user may give up what it holds, even without the right to take it again.
-        return isTicket(write.key) || isCovered([...this.#sessions, ...this.#latches], only(write.key))
+        return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], only(write.key))
       default:
         return false
     }
@@ -171,9 +171,9 @@ export class Access {
    * Whether the user may append this report of its statistics. Operators see which user has reported a transaction, but
    * not who has reported on a queue or a key. So a user may report only on those that it may use itself.
    */
-  #mayReport(value: Value): boolean {
-    const report = this.#mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined
-    const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.#writable, keysBelow(encode([name])))
+  private mayReport(value: Value): boolean {
+    const report = this.mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined
+    const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.writable, keysBelow(encode([name])))
     const isOwn = ({ kind, lost, name }: Stats.Stats) =>
       lost.every(([key]) => this.mayRead(key)) &&
       kind !== "refusal" &&
@@ -185,16 +185,16 @@ export class Access {
    * Whether the user may set this reminder. The server reads many reminders at once, so each must be small. It sweeps
    * the named collection with its own rights, so the user must have the right to write that collection.
    */
-  #mayRemind(key: Key, value: Value): boolean {
+  private mayRemind(key: Key, value: Value): boolean {
     const [, , millis, name, ...rest] = partsOf(key) ?? []
     const isWellFormed = typeof millis === "number" && typeof name === "string" && rest.length === 0
-    return isWellFormed && value.size <= maxReminderBytes && isCovered(this.#writable, keysBelow(encode([name])))
+    return isWellFormed && value.size <= maxReminderBytes && isCovered(this.writable, keysBelow(encode([name])))
   }
 
-  #maySet(key: Key, value: Value): boolean {
-    if (key.startsWith(reminders)) return this.#mayRemind(key, value)
-    if (isTicket(key)) return isCovered(this.#tickets, only(key))
-    if (!this.#mayOpenSessions || !isCovered(this.#sessions, only(key))) return false
+  private maySet(key: Key, value: Value): boolean {
+    if (key.startsWith(reminders)) return this.mayRemind(key, value)
+    if (isTicket(key)) return isCovered(this.tickets, only(key))
+    if (!this.mayOpenSessions || !isCovered(this.sessions, only(key))) return false
     if (key.startsWith(cleanup)) return this.mayLeave(key, value)
     const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
     if (sid === undefined) return false
@@ -209,16 +209,16 @@ export class Access {
     const { action, prefixes } = checked
     const record = recordAt(key)
     const areIn = (ranges: ReadonlyArray<KeyRange>) => prefixes.every((each) => isCovered(ranges, keysBelow(each)))
-    if (record === undefined) return action.kind !== "unlock" && areIn(this.#writable)
+    if (record === undefined) return action.kind !== "unlock" && areIn(this.writable)
     if (action.kind !== record.kind || key.length !== record.prefix.length + stampLength) return false
     if (action.kind === "ticket")
-      return action.prefix.startsWith(modeLocks) && isNames(action.prefix, 3) && areIn(this.#tickets)
+      return action.prefix.startsWith(modeLocks) && isNames(action.prefix, 3) && areIn(this.tickets)
     return (
       action.tree.startsWith(locks) &&
       isNames(action.tree, 2) &&
       action.nodes.length > 0 &&
       action.nodes.every(({ node }) => partsOf(node) !== undefined) &&
-      areIn(this.#tickets)
+      areIn(this.tickets)
     )
   }
 }

@@ -19,20 +19,20 @@ const maxPatience = 4
 type Start = () => void
 
 export class LoginQueue {
-  readonly #maxLogins: number
-  readonly #timeoutMillis: number
-  readonly #scope: Scope.Scope
+  private readonly maxLogins: number
+  private readonly timeoutMillis: number
+  private readonly scope: Scope.Scope
   /** The queue of each address, in the order in which they are served. None is empty. */
-  readonly #queues = new Map<string, Set<Start>>()
-  #running = 0
+  private readonly queues = new Map<string, Set<Start>>()
+  private running = 0
   /** A lookup that has timed out may still load the database, and make the next ones late. So these get more time. */
-  #patience = 1
+  private patience = 1
 
   /** The end of `scope` interrupts all checks. */
   constructor(maxLogins: number, timeoutMillis: number, scope: Scope.Scope) {
-    this.#scope = scope
-    this.#maxLogins = maxLogins
-    this.#timeoutMillis = timeoutMillis
+    this.scope = scope
+    this.maxLogins = maxLogins
+    this.timeoutMillis = timeoutMillis
   }
 
   /**
@@ -40,46 +40,46 @@ export class LoginQueue {
    * keeps its slot if the caller is interrupted, because a Promise would go on, too.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
-    const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.#untilLate(), Effect.succeedNone))
+    const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.untilLate(), Effect.succeedNone))
     return Effect.contextWith((context: Context.Context<never>) =>
       Effect.callback<Option.Option<A>, E>((resume) => {
         const start = () => {
           // Without the yield, thousands of checks that end at once would each start the next one on the same stack.
           const fiber = Effect.runForkWith(context)(Effect.andThen(Effect.yieldNow, timed))
           fiber.addObserver((exit) => {
-            this.#running--
-            this.#startNext()
-            if (this.#running === 0 && Exit.isSuccess(exit) && Option.isSome(exit.value)) this.#patience = 1
+            this.running--
+            this.startNext()
+            if (this.running === 0 && Exit.isSuccess(exit) && Option.isSome(exit.value)) this.patience = 1
             resume(exit)
           })
-          Fiber.runIn(fiber, this.#scope)
+          Fiber.runIn(fiber, this.scope)
         }
-        this.#queues.set(address, (this.#queues.get(address) ?? new Set<Start>()).add(start))
-        this.#startNext()
-        return Effect.sync(() => this.#dequeue(address, start))
+        this.queues.set(address, (this.queues.get(address) ?? new Set<Start>()).add(start))
+        this.startNext()
+        return Effect.sync(() => this.dequeue(address, start))
       })
     )
   }
 
-  #startNext(): void {
-    if (this.#running >= this.#maxLogins || this.#queues.size === 0) return
-    const [address, queue] = this.#queues.entries().next().value!
+  private startNext(): void {
+    if (this.running >= this.maxLogins || this.queues.size === 0) return
+    const [address, queue] = this.queues.entries().next().value!
     const start = queue.values().next().value!
-    this.#dequeue(address, start)
-    if (this.#queues.delete(address)) this.#queues.set(address, queue)
-    this.#running++
+    this.dequeue(address, start)
+    if (this.queues.delete(address)) this.queues.set(address, queue)
+    this.running++
     start()
   }
 
-  #dequeue(address: string, start: Start): void {
-    const queue = this.#queues.get(address)
-    if (queue?.delete(start) === true && queue.size === 0) this.#queues.delete(address)
+  private dequeue(address: string, start: Start): void {
+    const queue = this.queues.get(address)
+    if (queue?.delete(start) === true && queue.size === 0) this.queues.delete(address)
   }
 
-  #untilLate(): Effect.Effect<void> {
+  private untilLate(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      for (let periods = 0; periods < this.#patience; periods++) yield* Effect.sleep(this.#timeoutMillis)
-      this.#patience = Math.min(maxPatience, 2 * this.#patience)
+      for (let periods = 0; periods < this.patience; periods++) yield* Effect.sleep(this.timeoutMillis)
+      this.patience = Math.min(maxPatience, 2 * this.patience)
     })
   }
 }

@@ -17,37 +17,37 @@ export class Client {
   /** The response to `Count`. */
   counts: ReadonlyArray<readonly [string, number]> = []
   journal: Journal | undefined
-  readonly #child: ChildProcess
+  private readonly child: ChildProcess
 
   constructor(
     args: readonly [name: string, url: string, seed: string, scheme: "weft" | "ws", leaseMillis: string],
     placed: (told: Told & { readonly _tag: "Placed" }) => void,
     failed: (message: string) => void
   ) {
-    this.#child = fork(moduleHere("clientWorker"), args, {
+    this.child = fork(moduleHere("clientWorker"), args, {
       stdio: ["ignore", "ignore", "pipe", "ipc"],
       execArgv: ["--no-warnings"]
     })
     let stderr = ""
-    this.#child.stderr!.on("data", (data) => (stderr = (stderr + String(data)).slice(-2000)))
-    this.#child.on("message", (told: Told) => {
+    this.child.stderr!.on("data", (data) => (stderr = (stderr + String(data)).slice(-2000)))
+    this.child.on("message", (told: Told) => {
       if (told._tag === "Placed") return placed(told)
       if (told._tag === "Failed") return failed(`${args[0]} has failed: ${told.message}`)
       this.isBusy = false
       this.counts = told.counts ?? []
       this.journal = told.journal
     })
-    this.#child.once("close", (code, signal) => {
-      if (!this.#child.killed) failed(`${args[0]} has ended (${code ?? signal}): ${stderr}`)
+    this.child.once("close", (code, signal) => {
+      if (!this.child.killed) failed(`${args[0]} has ended (${code ?? signal}): ${stderr}`)
     })
   }
 
   send(command: Command): void {
     this.isBusy = true
-    this.#child.send(command, () => {})
+    this.child.send(command, () => {})
   }
 
   kill(): void {
-    this.#child.kill("SIGKILL")
+    this.child.kill("SIGKILL")
   }
 }

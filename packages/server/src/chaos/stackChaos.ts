@@ -57,19 +57,19 @@ class Run {
   readonly orders: Array<Order> = []
   readonly stalls: Array<Stall> = []
   readonly clients: ReadonlyArray<Client>
-  readonly #cluster: Cluster
-  readonly #prng: Prng
+  private readonly cluster: Cluster
+  private readonly prng: Prng
 
   constructor(cluster: Cluster, prng: Prng, leaseMillis: number | undefined) {
-    this.#cluster = cluster
-    this.#prng = prng
+    this.cluster = cluster
+    this.prng = prng
     this.clients = Array.from(
       { length: clientProcesses },
       (_, i) =>
         new Client(
           [
             `client${i + 1}`,
-            this.#url(cluster.members[i % cluster.members.length]!),
+            this.url(cluster.members[i % cluster.members.length]!),
             `${prng.below(1_000_000)}`,
             i % 2 === 0 ? "weft" : "ws",
             `${leaseMillis ?? ""}`
@@ -86,27 +86,27 @@ class Run {
   }
 
   get isRight(): boolean {
-    return this.#cluster.errors.length === 0
+    return this.cluster.errors.length === 0
   }
 
-  #url(first: Member): string {
-    const order = [first, ...this.#prng.shuffle(this.#cluster.members.filter((member) => member !== first))]
-    return `weft://${order.map(({ id }) => this.#cluster.serverAddresses.get(id)).join()}`
+  private url(first: Member): string {
+    const order = [first, ...this.prng.shuffle(this.cluster.members.filter((member) => member !== first))]
+    return `weft://${order.map(({ id }) => this.cluster.serverAddresses.get(id)).join()}`
   }
 
   /** Waits until all clients have done a command. It is an error if that takes a minute. */
   async all(what: string, command?: Command): Promise<void> {
     if (command !== undefined && this.isRight) for (const client of this.clients) client.send(command)
-    await this.#cluster.until(what, () => !this.isRight || this.clients.every(({ isBusy }) => !isBusy))
+    await this.cluster.until(what, () => !this.isRight || this.clients.every(({ isBusy }) => !isBusy))
   }
 
   /** The fault lasts until all clients have gone on. Then the server recovers. */
   async fault(fault: FaultKind, atLeader: boolean): Promise<void> {
-    const cluster = this.#cluster
+    const cluster = this.cluster
     await cluster.until("spare servers have loaded", () => cluster.members.every(({ isLoading }) => !isLoading))
     const leader = await cluster.leader()
-    const victim = (atLeader ? leader : undefined) ?? this.#prng.pick(cluster.members.filter((each) => each !== leader))
-    await this.all(`clients have connected to ${victim.id}`, { _tag: "Prepare", url: this.#url(victim) })
+    const victim = (atLeader ? leader : undefined) ?? this.prng.pick(cluster.members.filter((each) => each !== leader))
+    await this.all(`clients have connected to ${victim.id}`, { _tag: "Prepare", url: this.url(victim) })
     this.stalls.push({
       fault,
       isLeader: victim === leader,

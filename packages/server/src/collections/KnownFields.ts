@@ -110,16 +110,16 @@ const firstUnknown = (whole: unknown, known: Known): string | undefined => {
 }
 
 export class KnownFields {
-  readonly #schema: Schema.Constraint
-  #known: Known | undefined
-  #text: string | undefined
+  private readonly schema: Schema.Constraint
+  private ownKnown: Known | undefined
+  private text: string | undefined
 
   constructor(schema: Schema.Constraint) {
-    this.#schema = schema
+    this.schema = schema
   }
 
   get known(): Known {
-    return (this.#known ??= describe(JsonCodec.of(this.#schema).ast))
+    return (this.ownKnown ??= describe(JsonCodec.of(this.schema).ast))
   }
 
   /**
@@ -132,12 +132,12 @@ export class KnownFields {
     read: () => Effect.Effect<Option.Option<unknown>, StoreError, any>,
     update: Effect.Effect<A, StoreError, any>
   ): Effect.Effect<A, StoreError, any> {
-    if (known === undefined || JSON.stringify(known) === (this.#text ??= JSON.stringify(this.known))) return update
+    if (known === undefined || JSON.stringify(known) === (this.text ??= JSON.stringify(this.known))) return update
     return Effect.gen({ self: this }, function* () {
       const current = yield* read()
       if (Option.isNone(current)) return yield* update
       // The value was just decoded with this Schema.
-      const json = yield* Effect.orDie(Schema.encodeUnknownEffect(JsonCodec.of(this.#schema))(current.value))
+      const json = yield* Effect.orDie(Schema.encodeUnknownEffect(JsonCodec.of(this.schema))(current.value))
       const unknown = firstUnknown(json, known)
       if (unknown === undefined) return yield* update
       return yield* undecodable(

@@ -39,31 +39,31 @@ const misfit =
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
-  readonly #root: DocNode
-  readonly #fields = new WeakMap<DocNode, KnownFields>()
+  private readonly root: DocNode
+  private readonly fields = new WeakMap<DocNode, KnownFields>()
 
   constructor(schema: Schema.Constraint) {
-    this.#root = new DocNode(schema.ast)
+    this.root = new DocNode(schema.ast)
   }
 
-  #node(keys: Path): DocNode | undefined {
-    return keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.#root)
+  private node(keys: Path): DocNode | undefined {
+    return keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.root)
   }
 
   /** The fields of a part that the document has. */
   fieldsOf(keys: Path): KnownFields {
-    const node = this.#node(keys)!
-    if (!this.#fields.has(node)) this.#fields.set(node, new KnownFields(node.schema))
-    return this.#fields.get(node)!
+    const node = this.node(keys)!
+    if (!this.fields.has(node)) this.fields.set(node, new KnownFields(node.schema))
+    return this.fields.get(node)!
   }
 
-  #codec(keys: Path): Schema.Codec<unknown, Schema.Json, any, any> | undefined {
-    const node = this.#node(keys)
+  private codec(keys: Path): Schema.Codec<unknown, Schema.Json, any, any> | undefined {
+    const node = this.node(keys)
     return node && JsonCodec.of(node.schema)
   }
 
   toJson(keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {
-    const codec = this.#codec(keys)
+    const codec = this.codec(keys)
     if (value === undefined || codec === undefined) return Effect.succeed({})
     const encoded = Effect.mapError(Schema.encodeUnknownEffect(codec)(value), misfit(keys))
     return Effect.map(encoded, (json) => ({ value: json }))
@@ -71,7 +71,7 @@ class PartCodec {
 
   /** `writtenTo` is the name of the document if the value is to be stored. It must then lose no field. */
   fromJson(keys: Path, { value }: PartJson, writtenTo?: string): Effect.Effect<unknown, StoreError, any> {
-    const codec = this.#codec(keys)
+    const codec = this.codec(keys)
     if (codec === undefined)
       return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined

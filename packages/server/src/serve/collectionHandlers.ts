@@ -64,11 +64,11 @@ interface Others {
 
 /** One call of a member. The operation gets it as its `ServerCall`, which is all that it may ask of the server. */
 class MemberCall implements ServerCall {
-  readonly #member: Member
-  readonly #others: Others
+  private readonly member: Member
+  private readonly others: Others
   readonly id: CallId | undefined
   readonly permit: Permit
-  readonly #request: Request
+  private readonly request: Request
   taken: string | undefined
   key: IdempotencyKey | undefined
   fit: Effect.Effect<void, StoreError> | undefined
@@ -76,31 +76,31 @@ class MemberCall implements ServerCall {
   mutation: Mutation | undefined
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
-    this.#member = member
-    this.#others = others
+    this.member = member
+    this.others = others
     this.id = id
     this.permit = permit
-    this.#request = request
+    this.request = request
   }
 
   get locks() {
-    return this.#others.locks.get(this.#member.store!.key)!
+    return this.others.locks.get(this.member.store!.key)!
   }
 
   get sessions() {
-    return sessionsIn(this.#member.store!, this.#request.headers)
+    return sessionsIn(this.member.store!, this.request.headers)
   }
 
   openLive(opening: Opening) {
-    return this.#others.live.open(this.#member.store!, opening, this.#request)
+    return this.others.live.open(this.member.store!, opening, this.request)
   }
 
   changeLive(change: Change) {
-    return this.#others.live.change(change)
+    return this.others.live.change(change)
   }
 
   fitOf(text: string) {
-    return verdictOn(this.#member, text).fit
+    return verdictOn(this.member, text).fit
   }
 
   orNone<A, E>(operation: Effect.Effect<A, E, any>) {
@@ -111,12 +111,12 @@ class MemberCall implements ServerCall {
     const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
     if (needs.length === 0) return Effect.void
     // A transaction on another store can't read the rights.
-    return this.#member.store?.key === Store.key ? requireRights(needs) : outsideTransactions(requireRights(needs))
+    return this.member.store?.key === Store.key ? requireRights(needs) : outsideTransactions(requireRights(needs))
   }
 
   get offersQueue() {
     const isQueue = (found?: Description.Description) =>
-      found?.kind === "DJobs" && found.base.store === this.#member.store
+      found?.kind === "DJobs" && found.base.store === this.member.store
     return Effect.map(
       ReachesRawStore,
       (reaches) => (name: string) =>
@@ -132,7 +132,7 @@ class MemberCall implements ServerCall {
   }
 
   ifWriter(write: Effect.Effect<unknown, StoreError, any>) {
-    const permit: Permit = (run) => Effect.andThen(this.requireWrite([this.#member.name]), run)
+    const permit: Permit = (run) => Effect.andThen(this.requireWrite([this.member.name]), run)
     return ifPermitted(permit, Effect.provideService(write, IsYielding, false))
   }
 
@@ -141,17 +141,17 @@ class MemberCall implements ServerCall {
   }
 
   get version() {
-    return Effect.flatMap(this.#member.store!, ({ engine }) =>
+    return Effect.flatMap(this.member.store!, ({ engine }) =>
       engine.streamStarts.version(Effect.map(engine.backend.read({ keys: [], ranges: [] }), ({ version }) => version))
     )
   }
 
   withPositions<A>(from: number, changes: Stream.Stream<A, StoreError, any>, elementAt: (version: number) => A) {
-    return withPositions(this.#member.store!, from, changes, elementAt)
+    return withPositions(this.member.store!, from, changes, elementAt)
   }
 
   requeue(id: CallId, how?: Requeuing) {
-    return idempotency.requeue({ name: this.#member.name, store: this.#member.store! }, id, this.permit, how)
+    return idempotency.requeue({ name: this.member.name, store: this.member.store! }, id, this.permit, how)
   }
 
   noteTaken(taken: string) {
@@ -159,7 +159,7 @@ class MemberCall implements ServerCall {
   }
 
   named(name: string) {
-    return this.#others.named(name)
+    return this.others.named(name)
   }
 }
 

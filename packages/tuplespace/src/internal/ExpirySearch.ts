@@ -28,33 +28,33 @@ interface Progress {
 }
 
 export class ExpirySearch<T extends ReadonlyArray<unknown>> {
-  readonly #cells: SpaceCells<T>
-  readonly #byEngine = new WeakMap<object, Progress>()
+  private readonly cells: SpaceCells<T>
+  private readonly byEngine = new WeakMap<object, Progress>()
 
   constructor(cells: SpaceCells<T>) {
-    this.#cells = cells
+    this.cells = cells
   }
 
-  #progressIn(engine: object): Progress {
-    const known = this.#byEngine.get(engine) ?? { from: this.#cells.keys.tuples, nextMillis: Infinity, urgentRounds: 0 }
-    this.#byEngine.set(engine, known)
+  private progressIn(engine: object): Progress {
+    const known = this.byEngine.get(engine) ?? { from: this.cells.keys.tuples, nextMillis: Infinity, urgentRounds: 0 }
+    this.byEngine.set(engine, known)
     return known
   }
 
   /** Searches the whole space soon. */
   readonly hurry: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
-    const { base } = this.#cells
+    const { base } = this.cells
     const { engine } = yield* base.store
     // The rest of the current round, and a full one.
-    this.#progressIn(engine).urgentRounds = 2
+    this.progressIn(engine).urgentRounds = 2
     engine.dueWork.schedule(base.expiring!, yield* base.now, yield* Clock.Clock, "foreignWrite")
   })
 
   /** Searches the next page. Returns when to go on. */
   readonly step: Effect.Effect<number, StoreError, any> = inSmallSteps(pageSize, (limit) =>
     Effect.gen({ self: this }, function* () {
-      const { base, keys } = this.#cells
-      const progress = this.#progressIn((yield* base.store).engine)
+      const { base, keys } = this.cells
+      const progress = this.progressIn((yield* base.store).engine)
       const range = { start: progress.from, end: prefixEnd(keys.tuples), limit }
       const page = yield* base.operation("expired", (tx) => tx.peek(range))
       const now = yield* base.now
@@ -64,7 +64,7 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
         if (expiry <= now) stamps.push(stampOf(key))
         else progress.nextMillis = Math.min(progress.nextMillis, expiry)
       }
-      if (stamps.length > 0) yield* base.operation("reap", (tx) => this.#cells.removeExpired(tx, stamps))
+      if (stamps.length > 0) yield* base.operation("reap", (tx) => this.cells.removeExpired(tx, stamps))
       if (page.length === limit) {
         progress.from = successor(page.at(-1)!.key)
         return now + (progress.urgentRounds > 0 || stamps.length === limit ? 1 : intervalMillis)

@@ -50,31 +50,31 @@ interface Cursor {
 }
 
 export class FollowedSpace<T extends ReadonlyArray<unknown>> {
-  readonly #templates: Templates
-  readonly #tickets = new Map<Key, FollowedTicket>()
+  private readonly templates: Templates
+  private readonly tickets = new Map<Key, FollowedTicket>()
   /**
    * The lines by their mask (which fields of the template have plain values), their class (these values) and their
    * template as text. No map is empty.
    */
-  readonly #lines = new Map<number, Map<Key, Map<string, Line>>>()
+  private readonly lines = new Map<number, Map<Key, Map<string, Line>>>()
   /** Tickets with a template that this process can't match. */
-  readonly #privateTickets = new Map<Key, Cell>()
-  readonly #tuples = new Map<Key, FollowedTuple<T>>()
+  private readonly privateTickets = new Map<Key, Cell>()
+  private readonly tuples = new Map<Key, FollowedTuple<T>>()
 
   constructor(templates: Templates) {
-    this.#templates = templates
+    this.templates = templates
   }
 
   /** Call this in the order of the stamps. Idempotent. */
   addTicket(key: Key, cell: Cell): void {
     const record = fromValue(cell.value)
-    const template = this.#templates.templateOf(record)
-    if (template === undefined) return void this.#privateTickets.set(key, cell)
+    const template = this.templates.templateOf(record)
+    if (template === undefined) return void this.privateTickets.set(key, cell)
     const ticket = { key, cell, record, template, stamp: stampOf(key) }
-    const classes = orAdd(this.#lines, template.mask, () => new Map<Key, Map<string, Line>>())
+    const classes = orAdd(this.lines, template.mask, () => new Map<Key, Map<string, Line>>())
     const lines = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, Line>())
     orAdd(lines, lineNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
-    this.#tickets.set(key, ticket)
+    this.tickets.set(key, ticket)
   }
 
   /**
@@ -82,35 +82,35 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
    * with a private template, which only the process that serves the take can match.
    */
   adoptTicket(key: Key): void {
-    const cell = this.#privateTickets.get(key)
-    if (this.#privateTickets.delete(key)) this.addTicket(key, cell!)
+    const cell = this.privateTickets.get(key)
+    if (this.privateTickets.delete(key)) this.addTicket(key, cell!)
   }
 
   addTuple(tuple: FollowedTuple<T>): void {
-    this.#tuples.set(tuple.key, tuple)
+    this.tuples.set(tuple.key, tuple)
   }
 
   /** Forgets a ticket or a tuple. */
   remove(key: Key): void {
-    this.#tuples.delete(key)
-    this.#privateTickets.delete(key)
-    const ticket = this.#tickets.get(key)
+    this.tuples.delete(key)
+    this.privateTickets.delete(key)
+    const ticket = this.tickets.get(key)
     if (ticket === undefined) return
-    this.#tickets.delete(key)
+    this.tickets.delete(key)
     const { fields, mask } = ticket.template
     const [ofClass, name] = [classOf(fields, mask), lineNameOf(ticket)]
-    const classes = this.#lines.get(mask)!
+    const classes = this.lines.get(mask)!
     const lines = classes.get(ofClass)!
     const { tickets } = lines.get(name)!
     tickets.delete(key)
     if (tickets.size === 0) lines.delete(name)
     if (lines.size === 0) classes.delete(ofClass)
-    if (classes.size === 0) this.#lines.delete(mask)
+    if (classes.size === 0) this.lines.delete(mask)
   }
 
   /** Whether it knows a ticket or a tuple. */
   has(key: Key): boolean {
-    return this.#tuples.has(key) || this.#tickets.has(key)
+    return this.tuples.has(key) || this.tickets.has(key)
   }
 
   /**
@@ -121,11 +121,11 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     const cursors = new Map<Line, Cursor>()
     const pairs: Array<FollowedPair<T>> = []
     // A requeued tuple is older than those that were added before it came back.
-    for (const key of [...this.#tuples.keys()].sort()) {
-      const tuple = this.#tuples.get(key)!
-      const { first, matching } = this.#competitorsFor(tuple.tuple, cursors)
+    for (const key of [...this.tuples.keys()].sort()) {
+      const tuple = this.tuples.get(key)!
+      const { first, matching } = this.competitorsFor(tuple.tuple, cursors)
       if (first === undefined) {
-        if (!matching.some((cursor) => this.#hasOwnTicket(cursor))) this.#tuples.delete(key)
+        if (!matching.some((cursor) => this.hasOwnTicket(cursor))) this.tuples.delete(key)
         continue
       }
       pairs.push({ ticket: first.next!, tuple, isCertain: matching.every(({ isCertain }) => isCertain) })
@@ -140,11 +140,11 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
    * Returns the lines that match a tuple, and as `first` the line with the earliest ticket that has no tuple yet. If
    * the predicate of a still earlier ticket throws, the take of that ticket fails.
    */
-  #competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
+  private competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
     const matching: Array<Cursor> = []
     const failing: Array<readonly [FollowedTicket, PredicateFailed]> = []
     let first: Cursor | undefined
-    for (const [mask, classes] of this.#lines) {
+    for (const [mask, classes] of this.lines) {
       for (const line of classes.get(classOf(tuple, mask))?.values() ?? []) {
         const cursor = orAdd(cursors, line, () => cursorIn(line))
         const match = matchOrFailure(line.template, tuple)
@@ -159,13 +159,13 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
       }
     }
     for (const [{ record, stamp }, error] of failing)
-      if (first === undefined || stamp < first.next!.stamp) this.#templates.recordFailure(record.nonce, error)
+      if (first === undefined || stamp < first.next!.stamp) this.templates.recordFailure(record.nonce, error)
     return { first, matching }
   }
 
-  #hasOwnTicket(cursor: Cursor): boolean {
+  private hasOwnTicket(cursor: Cursor): boolean {
     return (cursor.hasOwnTicket ??= [...cursor.line.tickets.values()].some(({ record }) =>
-      this.#templates.isOwn(record.nonce)
+      this.templates.isOwn(record.nonce)
     ))
   }
 }

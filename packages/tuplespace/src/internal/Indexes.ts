@@ -16,35 +16,35 @@ import type { BuildProgress } from "./SpaceTypes.ts"
 
 /** Registers masks, and remembers which ones this process has registered. */
 export class Indexes<T extends ReadonlyArray<unknown>> {
-  readonly #cells: SpaceCells<T>
+  private readonly cells: SpaceCells<T>
   /** Masks by engine, and whether this process has seen their index complete. */
-  readonly #known = new WeakMap<object, Map<number, boolean>>()
+  private readonly known = new WeakMap<object, Map<number, boolean>>()
 
   constructor(cells: SpaceCells<T>) {
-    this.#cells = cells
+    this.cells = cells
     // A tuple came back that was taken before the mask was registered. The next one who needs the index builds it again.
     cells.onIncomplete = (engine, compiled) => {
-      const known = this.#known.get(engine)
+      const known = this.known.get(engine)
       if (known?.get(nameOf(compiled)) === true) known.delete(nameOf(compiled))
     }
   }
 
   /** Returns whether this process has registered the template's mask. */
   isKnown(compiled: Compiled, { engine }: StoreShape): boolean {
-    return compiled.mask === 0 || this.#known.get(engine)?.has(nameOf(compiled)) === true
+    return compiled.mask === 0 || this.known.get(engine)?.has(nameOf(compiled)) === true
   }
 
   /** Registers the template's mask and indexes existing tuples, in steps. Does nothing within a transaction, or for a caller that may only read. */
   register(compiled: Compiled, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(Effect.context<never>(), (context) => {
       if (isInTransaction(context) || Context.get(context, IsYielding)) return Effect.void
-      let known = this.#known.get(engine)
-      if (known === undefined) this.#known.set(engine, (known = new Map()))
+      let known = this.known.get(engine)
+      if (known === undefined) this.known.set(engine, (known = new Map()))
       const name = nameOf(compiled)
       if (known.has(name)) return Effect.void
       // Don't make others wait for the index. Until it is ready they check all tuples.
       known.set(name, false)
-      const built = Effect.onExit(this.#registerAndBuild(compiled), (exit) => {
+      const built = Effect.onExit(this.registerAndBuild(compiled), (exit) => {
         if (Exit.isFailure(exit)) known.delete(name)
         else known.set(name, exit.value)
         return Effect.void
@@ -55,8 +55,8 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
   }
 
   /** Returns whether the index is complete. It is not if this process can't read all tuples. */
-  #registerAndBuild(compiled: Compiled): Effect.Effect<boolean, StoreError, any> {
-    const cells = this.#cells
+  private registerAndBuild(compiled: Compiled): Effect.Effect<boolean, StoreError, any> {
+    const cells = this.cells
     let progress: BuildProgress | undefined
     const step = inSmallSteps(maxTuplesPerStep, (limit) =>
       cells.base.operation("index", (tx) => cells.build(tx, compiled, progress, limit) ?? cells.isReady(tx, compiled))

@@ -39,16 +39,16 @@ interface CachedArity {
 }
 
 export class MaskRegistry {
-  readonly #masks: Key
-  readonly #arities = new Map<number, CachedArity>()
+  private readonly masks: Key
+  private readonly arities = new Map<number, CachedArity>()
 
   constructor({ masks }: SpaceKeys) {
-    this.#masks = masks
+    this.masks = masks
   }
 
   /** Returns the range of an arity's cells. */
   range(arity: number): Range {
-    return this.#arity(arity).cells.range
+    return this.arity(arity).cells.range
   }
 
   /** Returns the key of an index's cell. */
@@ -58,7 +58,7 @@ export class MaskRegistry {
 
   /** Reads the masks of an arity. */
   read(tx: TxView, arity: number): IndexedMasks {
-    const cached = this.#arity(arity)
+    const cached = this.arity(arity)
     return masksIn(cached, cached.cells.read(tx))
   }
 
@@ -67,7 +67,7 @@ export class MaskRegistry {
    * beside busy writers the read cache does not keep the masks for long. Only for a transaction of its own that writes.
    */
   guess(tx: TxView, arity: number): IndexedMasks {
-    const cached = this.#arity(arity)
+    const cached = this.arity(arity)
     return masksIn(cached, cached.cells.guess(tx))
   }
 
@@ -76,16 +76,16 @@ export class MaskRegistry {
     return classesOf(tuple, this.read(tx, tuple.length).masks)
   }
 
-  #arity(arity: number): CachedArity {
-    let cached = this.#arities.get(arity)
+  private arity(arity: number): CachedArity {
+    let cached = this.arities.get(arity)
     if (cached === undefined) {
-      const prefix = this.#masks + encodePart(arity)
+      const prefix = this.masks + encodePart(arity)
       cached = {
         cells: new StableRange(rangeOf(prefix, readLimit)),
         kept: { prefix, masks: [0], cells: [], ready: [] }
       }
-      if (this.#arities.size >= maxArities) this.#arities.clear()
-      this.#arities.set(arity, cached)
+      if (this.arities.size >= maxArities) this.arities.clear()
+      this.arities.set(arity, cached)
     }
     return cached
   }

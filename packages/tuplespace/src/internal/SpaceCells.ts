@@ -71,39 +71,39 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   readonly maxReturns: number
   /** Called when a look-up can't use the index of its template, because that is being built (again). */
   onIncomplete: ((engine: object, template: Compiled) => void) | undefined
-  readonly #capacity: ShardedCapacity
-  readonly #registry: MaskRegistry
+  private readonly capacity: ShardedCapacity
+  private readonly registry: MaskRegistry
 
   constructor(base: Collection<T>, maxReturns: number, maxTuples?: number) {
     this.base = base
     this.keys = new SpaceKeys(base)
     this.maxReturns = maxReturns
-    this.#registry = new MaskRegistry(this.keys)
-    this.#capacity = new ShardedCapacity(this.keys.capacity, maxTuples)
+    this.registry = new MaskRegistry(this.keys)
+    this.capacity = new ShardedCapacity(this.keys.capacity, maxTuples)
   }
 
   // Indexes [2]. A mask says by which fields of the tuples an index finds them. --------------------------------------
 
   /** Returns the masks that have an index for an arity, 0 first. */
   masks(tx: TxView, arity: number): ReadonlyArray<number> {
-    return this.#registry.read(tx, arity).masks
+    return this.registry.read(tx, arity).masks
   }
 
   /** Returns what `masks` reads. */
   masksRange({ arity }: Compiled): Range {
-    return this.#registry.range(arity)
+    return this.registry.range(arity)
   }
 
   /** Returns what `isReady` reads. */
   maskKey({ arity, mask }: Compiled): Key {
-    return this.#registry.cellKey(arity, mask)
+    return this.registry.cellKey(arity, mask)
   }
 
   /** Returns whether the index of a template's mask is complete. If not, use that of mask 0. */
   isReady(tx: TxView, template: Compiled): boolean {
     const { arity, mask } = template
     if (mask === 0) return true
-    const value = tx.get(this.#registry.cellKey(arity, mask))
+    const value = tx.get(this.registry.cellKey(arity, mask))
     if (value === undefined) return false
     if (!isReadyValue(value)) this.onIncomplete?.(tx.store, template)
     return isReadyValue(value)
@@ -111,7 +111,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Starts an index for a mask. Returns false if it is ready, or if the arity has too many masks. */
   register(tx: TxView, { arity, mask }: Compiled): boolean {
-    const key = this.#registry.cellKey(arity, mask)
+    const key = this.registry.cellKey(arity, mask)
     const value = tx.get(key)
     if (value !== undefined) return !isReadyValue(value)
     if (this.masks(tx, arity).length > maxMasks) return false
@@ -129,7 +129,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     at?: BuildProgress,
     max: number = maxTuplesPerStep
   ): BuildProgress | undefined {
-    const registry = this.#registry.cellKey(arity, mask)
+    const registry = this.registry.cellKey(arity, mask)
     const since = tx.versionOf(registry)
     const start = at?.since === since ? at.from : this.keys.tuples
     const items = tx.range({ start, end: prefixEnd(this.keys.tuples), limit: max })
@@ -161,19 +161,19 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const encoded = this.base.values.encode(tx, tuple, this.keys.tuples)
     const value = expiry === undefined ? encoded : withExpiry(encoded, expiry)
     return () => {
-      if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
-      const { masks } = isAlone ? this.#registry.guess(tx, tuple.length) : this.#registry.read(tx, tuple.length)
+      if (this.capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.capacity.max)
+      const { masks } = isAlone ? this.registry.guess(tx, tuple.length) : this.registry.read(tx, tuple.length)
       const classes = classesOf(tuple, masks)
       reporterOf(tx)?.part("offer", this.base.name, tupleName(tuple)).call()
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
       for (const each of classes) tx.append(this.keys.entries + each, index, "", entryValue)
-      if (expiry !== undefined) this.#scheduleSearch(tx, expiry, "ownWrite")
+      if (expiry !== undefined) this.scheduleSearch(tx, expiry, "ownWrite")
     }
   }
 
   /** Schedules the search that removes expired tuples. Tuples that expire within the same second share a search. */
-  #scheduleSearch(tx: TxView, expiry: number, cause: "ownWrite" | "foreignWrite"): void {
+  private scheduleSearch(tx: TxView, expiry: number, cause: "ownWrite" | "foreignWrite"): void {
     const { expiring } = this.base
     if (expiring !== undefined) scheduleEviction(tx, expiring, Math.ceil(expiry / 1000) * 1000, cause)
   }
@@ -184,11 +184,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
    */
   matches(tx: TxView, template: Compiled, expired: ForExpired = "skipExpired"): Generator<Found<T>> {
     const entries = this.keys.entries + templateClass(template, this.isReady(tx, template))
-    return this.#matchesIn(tx, template, rangeOf(entries, 1), expired)
+    return this.matchesIn(tx, template, rangeOf(entries, 1), expired)
   }
 
   /** As `matches`. `first` is the range to read first. Its limit is the expected number of matches. */
-  *#matchesIn(tx: TxView, template: Compiled, first: Range, expired: ForExpired): Generator<Found<T>> {
+  private *matchesIn(tx: TxView, template: Compiled, first: Range, expired: ForExpired): Generator<Found<T>> {
     const { end } = first
     let range = first
     for (let limit = first.limit!; ;) {
@@ -196,12 +196,12 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       if (entries.length > 1) {
         const tupleKeys = entries.map(({ key }) => this.keys.tuples + stampOf(key))
         tx.prefetch(tupleKeys, [])
-        const read = ({ key }: { readonly key: Key }) => this.#readTuple(tx, stampOf(key), "skipExpired")
+        const read = ({ key }: { readonly key: Key }) => this.readTuple(tx, stampOf(key), "skipExpired")
         if (this.base.mayNeedEffect) this.base.values.convertAll(entries, read)
       }
       let bytes = 0
       for (const entry of entries) {
-        const found = this.#readTuple(tx, stampOf(entry.key), expired)
+        const found = this.readTuple(tx, stampOf(entry.key), expired)
         if (found === undefined) continue
         if (StoreError.is(found)) throw found
         bytes += found.value.size
@@ -217,7 +217,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  #readTuple(tx: TxView, stamp: Key, expired: ForExpired): Found<T> | StoreError | undefined {
+  private readTuple(tx: TxView, stamp: Key, expired: ForExpired): Found<T> | StoreError | undefined {
     const key = this.keys.tuples + stamp
     const value = tx.get(key)
     if (value === undefined) return undefined
@@ -228,29 +228,29 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
     const found: Found<T> = { stamp, key, value, tuple }
     this.base.relyOnEnd(tx, found)
-    if (expired === "removeExpired") this.#evict(tx, found)
-    else this.#scheduleSearch(tx, tx.nowMillis(), "foreignWrite")
+    if (expired === "removeExpired") this.evict(tx, found)
+    else this.scheduleSearch(tx, tx.nowMillis(), "foreignWrite")
     return undefined
   }
 
-  #evict(tx: TxView, found: Found<T>): void {
+  private evict(tx: TxView, found: Found<T>): void {
     // The engine undoes an interrupted take only if it can undo all writes of its transaction, so also this one.
-    this.#remove(tx, found, this.#registry.read(tx, found.tuple.length), "engine")
-    this.#capacity.release(tx)
+    this.remove(tx, found, this.registry.read(tx, found.tuple.length), "engine")
+    this.capacity.release(tx)
   }
 
   /** Removes the expired tuples that a writer has skipped. It decodes none, because the body with its services has ended. */
   removeSkipped(tx: TxView, items: ReadonlyArray<Item>): void {
-    // The cast is right, because these are the objects that `#readTuple` has given to `relyOnEnd`.
-    for (const item of items) this.#evict(tx, item as Found<T>)
+    // The cast is right, because these are the objects that `readTuple` has given to `relyOnEnd`.
+    for (const item of items) this.evict(tx, item as Found<T>)
   }
 
   /** Removes expired tuples. Reads no range, so it doesn't conflict with new tuples. */
   removeExpired(tx: TxView, stamps: ReadonlyArray<Key>): void {
-    for (const stamp of stamps) this.#readTuple(tx, stamp, "removeExpired")
+    for (const stamp of stamps) this.readTuple(tx, stamp, "removeExpired")
   }
 
-  #remove(
+  private remove(
     tx: TxView,
     { key, stamp, tuple, value }: Found<T>,
     indexed: IndexedMasks,
@@ -264,20 +264,20 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Removes a tuple permanently. The engine undoes an interrupted transaction that did nothing else. */
   take(tx: TxView, found: Found<T>): Taken<T> {
-    return this.#take(tx, found, this.#registry.read(tx, found.tuple.length), "engine")
+    return this.takeBy(tx, found, this.registry.read(tx, found.tuple.length), "engine")
   }
 
-  #take(tx: TxView, found: Found<T>, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
+  private takeBy(tx: TxView, found: Found<T>, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
     newerReads.noteRemoval(tx, found.key)
-    this.#capacity.release(tx)
-    return this.#takeOut(tx, found, "", indexed, by)
+    this.capacity.release(tx)
+    return this.takeOut(tx, found, "", indexed, by)
   }
 
   /**
    * Removes a tuple and its index entries, and returns what would requeue it. The tuple keeps its share of capacity.
    */
-  #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
-    const { index, masks } = this.#remove(tx, found, indexed, by)
+  private takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
+    const { index, masks } = this.remove(tx, found, indexed, by)
     reporterOf(tx)?.part("take", this.base.name, tupleName(found.tuple)).call()
     const restore: SessionCells.RequeueTuple = {
       kind: "restore",
@@ -298,26 +298,26 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
    * that.
    */
   handOver(tx: TxView, found: Found<T>, cleanupKey: Key, nonce: string): void {
-    tx.set(cleanupKey, SessionCells.cleanupValue(this.#putInFlight(tx, found, nonce)))
+    tx.set(cleanupKey, SessionCells.cleanupValue(this.putInFlight(tx, found, nonce)))
   }
 
   /** As `handOver`, with a key that ends in a new stamp. Returns the index of that. */
   handOverAt(tx: TxView, found: Found<T>, prefix: Key, nonce: string): number {
-    const restore = this.#putInFlight(tx, found, nonce)
+    const restore = this.putInFlight(tx, found, nonce)
     const index = tx.nextIndex()
     tx.append(prefix, index, "", SessionCells.cleanupValue(restore))
     return index
   }
 
-  #putInFlight(tx: TxView, found: Found<T>, nonce: string): SessionCells.RequeueTuple {
-    const { restore } = this.#takeOut(tx, found, nonce, this.#registry.guess(tx, found.tuple.length), "caller")
+  private putInFlight(tx: TxView, found: Found<T>, nonce: string): SessionCells.RequeueTuple {
+    const { restore } = this.takeOut(tx, found, nonce, this.registry.guess(tx, found.tuple.length), "caller")
     tx.set(restore.inFlight, found.value)
     return restore
   }
 
   /** Requeues a tuple that did not reach its taker, even if the space is full. */
   requeue(tx: TxView, { restore, value }: Omit<Taken<T>, "tuple">): void {
-    this.#capacity.reserveBeyondLimit(tx)
+    this.capacity.reserveBeyondLimit(tx)
     tx.set(restore.inFlight, value)
     requeueTuple(tx, restore, false)
   }
@@ -336,7 +336,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       const { key, value } = items[i]!
       newerReads.noteRemoval(tx, key)
       tx.delete(key, value)
-      this.#capacity.release(tx)
+      this.capacity.release(tx)
       return tuple
     })
   }
@@ -352,7 +352,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
     for (const { key } of items) {
       tx.delete(key)
-      this.#capacity.release(tx)
+      this.capacity.release(tx)
     }
   }
 
@@ -382,16 +382,16 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Returns the first ticket that a tuple matches, without `except`. A predicate that throws matches nothing. */
   firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined {
-    return firstTicketIn(tx, this.#ticketRanges(tx, tuple, ticketLimit(except)), tuple, templates, except)
+    return firstTicketIn(tx, this.ticketRanges(tx, tuple, ticketLimit(except)), tuple, templates, except)
   }
 
-  #ticketRanges(tx: TxView, tuple: T, limit: number): ReadonlyArray<Range> {
-    return this.#registry.classesOf(tx, tuple).map((each) => rangeOf(this.keys.tickets + each, limit))
+  private ticketRanges(tx: TxView, tuple: T, limit: number): ReadonlyArray<Range> {
+    return this.registry.classesOf(tx, tuple).map((each) => rangeOf(this.keys.tickets + each, limit))
   }
 
   /** Returns the oldest match, unless a taker already waits for it [9]. */
   oldestUnlessAwaited(tx: TxView, template: Compiled, templates: Templates): Found<T> | undefined {
-    return this.#oldestUpToAwaited(tx, template, templates, 1).found[0]
+    return this.oldestUpToAwaited(tx, template, templates, 1).found[0]
   }
 
   /**
@@ -399,15 +399,15 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
    * caller must `requeue` those that reach no taker.
    */
   takeOldest(tx: TxView, template: Compiled, templates: Templates, max: number): ReadonlyArray<Taken<T>> {
-    const { found, indexed } = this.#oldestUpToAwaited(tx, template, templates, max)
-    return found.map((each) => this.#take(tx, each, indexed, "caller"))
+    const { found, indexed } = this.oldestUpToAwaited(tx, template, templates, max)
+    return found.map((each) => this.takeBy(tx, each, indexed, "caller"))
   }
 
   /**
    * Returns up to `max` oldest matches, and stops at the first one that a ticket matches. Fetches all ranges that the
    * template determines in one round trip.
    */
-  #oldestUpToAwaited(
+  private oldestUpToAwaited(
     tx: TxView,
     template: Compiled,
     templates: Templates,
@@ -419,8 +419,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const ownEntries = rangeOf(this.keys.entries + ownClass, max)
     const tickets = [rangeOf(this.keys.tickets + arityClass, 1)]
     if (mask !== 0) tickets.push(rangeOf(this.keys.tickets + ownClass, 1))
-    tx.prefetch(noKeys, [this.#registry.range(arity), ownEntries, ...tickets])
-    const indexed = this.#registry.read(tx, arity)
+    tx.prefetch(noKeys, [this.registry.range(arity), ownEntries, ...tickets])
+    const indexed = this.registry.read(tx, arity)
     const isReady = isReadyIn(indexed, mask)
     if (!isReady && indexed.masks.includes(mask)) this.onIncomplete?.(tx.store, template)
     const entries = isReady ? ownEntries : rangeOf(this.keys.entries + arityClass, 1)
@@ -429,26 +429,26 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const isOfTemplate = indexed.masks.length === tickets.length && (mask === 0 || indexed.masks[1] === mask)
     let isAnyWaiting: boolean | undefined
     const isAwaited = (fit: Found<T>): boolean => {
-      if (!isOfTemplate) return this.#isAwaited(tx, fit, templates)
+      if (!isOfTemplate) return this.isAwaited(tx, fit, templates)
       isAnyWaiting ??= tickets.some((range) => tx.range(range).length > 0)
       return isAnyWaiting && firstTicketIn(tx, tickets, fit.tuple, templates, noStamps) !== undefined
     }
     return {
-      found: matchTakers.oldestUpToAwaited(this.#matchesIn(tx, template, entries, "removeExpired"), isAwaited, max),
+      found: matchTakers.oldestUpToAwaited(this.matchesIn(tx, template, entries, "removeExpired"), isAwaited, max),
       indexed
     }
   }
 
   /** Returns the oldest match for which no taker waits [9]. */
   oldestUnawaited(tx: TxView, template: Compiled, templates: Templates, expired: ForExpired): Found<T> | undefined {
-    return matchTakers.oldestUnawaited(this.matches(tx, template, expired), this.#awaitedInOrder(tx, templates))
+    return matchTakers.oldestUnawaited(this.matches(tx, template, expired), this.awaitedInOrder(tx, templates))
   }
 
   /**
    * Returns a function that tells whether a taker is due a tuple. Call it with the tuples oldest first. Each ticket
    * then holds back only one tuple. Otherwise a busy space would seem empty.
    */
-  #awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
+  private awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
     return ({ tuple }) => {
       const ticket = this.firstWaiter(tx, tuple, templates, served)
       if (ticket !== undefined) served.add(ticket.stamp)
@@ -456,7 +456,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  #isAwaited(tx: TxView, { tuple }: Found<T>, templates: Templates): boolean {
+  private isAwaited(tx: TxView, { tuple }: Found<T>, templates: Templates): boolean {
     return this.firstWaiter(tx, tuple, templates, noStamps) !== undefined
   }
 
@@ -464,7 +464,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   allUnawaited(tx: TxView, template: Compiled, templates: Templates, expired: ForExpired): ReadonlyArray<Found<T>> {
     const all = Array.from(this.matches(tx, template, expired))
     const served = new Set<Key>()
-    const isAwaited = this.#awaitedInOrder(tx, templates, served)
+    const isAwaited = this.awaitedInOrder(tx, templates, served)
     let fetchedLimit = 0
     return all.filter((found, i) => {
       // With an index by values, each tuple has tickets of its own. Each would otherwise cost a round trip.
@@ -472,7 +472,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
         fetchedLimit = ticketLimit(served)
         tx.prefetch(
           noKeys,
-          all.slice(i).flatMap(({ tuple }) => this.#ticketRanges(tx, tuple, fetchedLimit))
+          all.slice(i).flatMap(({ tuple }) => this.ticketRanges(tx, tuple, fetchedLimit))
         )
       }
       return !isAwaited(found)
@@ -487,7 +487,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   redeem(tx: TxView, { cleanupKey, ticketKey }: TicketKeys, template: Compiled, tupleKey: Key): Found<T> | undefined {
     tx.prefetch([cleanupKey, ticketKey, tupleKey], [])
     if (!this.isWaiting(tx, { cleanupKey, ticketKey })) return undefined
-    const found = this.#readTuple(tx, stampOf(tupleKey), "removeExpired")
+    const found = this.readTuple(tx, stampOf(tupleKey), "removeExpired")
     if (StoreError.is(found)) throw found
     // A migration may have rewritten the tuple.
     if (found === undefined || !matchesSafely(template, found.tuple)) return undefined
@@ -498,7 +498,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** [14] Removes a redeemed tuple permanently. The caller must `requeue` it if it reaches no taker. */
   receive(tx: TxView, found: Found<T>, cleanupKey: Key): Taken<T> {
     tx.delete(cleanupKey)
-    return this.#take(tx, found, this.#registry.guess(tx, found.tuple.length), "caller")
+    return this.takeBy(tx, found, this.registry.guess(tx, found.tuple.length), "caller")
   }
 
   /** [14 to 17] Ends a take. `TupleRules.ts` decides what happens to its ticket or tuple. */
@@ -512,7 +512,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       if (settlement === "deleteTuple") {
         if (tx.get(cleanup.inFlight) === undefined) return "nothing"
         tx.delete(cleanup.inFlight)
-        this.#capacity.release(tx)
+        this.capacity.release(tx)
       } else requeueTuple(tx, cleanup, settlement === "return")
     }
     tx.delete(cleanupKey)

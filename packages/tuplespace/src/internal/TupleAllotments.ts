@@ -68,33 +68,33 @@ interface Contention {
 
 /** The allotments of one process in one space. */
 export class TupleAllotments<T extends ReadonlyArray<unknown>> {
-  readonly #cells: SpaceCells<T>
-  readonly #templates: Templates
-  readonly #contended = new Map<string, Contention>()
+  private readonly cells: SpaceCells<T>
+  private readonly templates: Templates
+  private readonly contended = new Map<string, Contention>()
 
   constructor(cells: SpaceCells<T>, templates: Templates) {
-    this.#cells = cells
-    this.#templates = templates
+    this.cells = cells
+    this.templates = templates
   }
 
   /** Takes without waiting, by an allotment if other processes take, too. The caller must not be interruptible. */
   take<A>(request: TakeRequest<T, A>): Taking<A> {
-    const { base } = this.#cells
+    const { base } = this.cells
     const { byRead, compiled, wanted } = request
     return Effect.withFiber((fiber) => {
       const name = keyOfPlainTemplate(compiled)
-      const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted(tx)))
+      const onlyRead = () => this.taking(request, (tx) => byRead(tx, wanted(tx)))
       // Processes that share a file write one at a time, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
-      const takers = { cells: this.#cells, compiled, templates: this.#templates }
+      const takers = { cells: this.cells, compiled, templates: this.templates }
       const byAllotment = (contention: Contention) =>
-        Effect.flatMap(this.#allot(request, takers, contention), (taken) => {
-          if (taken.length === 0 || contention.lonelyAllotments >= maxLonelyAllotments) this.#contended.delete(name)
+        Effect.flatMap(this.allot(request, takers, contention), (taken) => {
+          if (taken.length === 0 || contention.lonelyAllotments >= maxLonelyAllotments) this.contended.delete(name)
           return taken.length > 0 ? Effect.succeed(taken) : onlyRead()
         })
-      const known = this.#contended.get(name)
+      const known = this.contended.get(name)
       if (known !== undefined) return byAllotment(known)
-      const unlessContended = this.#taking(request, (tx) => {
+      const unlessContended = this.taking(request, (tx) => {
         if (hasLostToOtherProcess(tx)) return undefined
         const max = wanted(tx)
         const taken = byRead(tx, max)
@@ -102,24 +102,27 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       })
       return Effect.flatMap(unlessContended, (taken) => {
         if (taken !== undefined) return Effect.succeed(taken)
-        if (this.#contended.size >= maxTemplates) this.#contended.clear()
+        if (this.contended.size >= maxTemplates) this.contended.clear()
         const contention = { lonelyAllotments: 0, tickets: 0 }
-        this.#contended.set(name, contention)
+        this.contended.set(name, contention)
         return byAllotment(contention)
       })
     })
   }
 
-  #taking<A, B extends ReadonlyArray<A> | undefined>({ label, operation }: TakeRequest<T, A>, run: (tx: TxView) => B) {
-    return operation?.(label, run) ?? this.#cells.base.operation(label, run)
+  private taking<A, B extends ReadonlyArray<A> | undefined>(
+    { label, operation }: TakeRequest<T, A>,
+    run: (tx: TxView) => B
+  ) {
+    return operation?.(label, run) ?? this.cells.base.operation(label, run)
   }
 
   /**
    * Makes one allotment: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
    * tickets.
    */
-  #allot<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
-    const cells = this.#cells
+  private allot<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
+    const cells = this.cells
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const nonce = `${session.id}:${session.nextSlot()}`
@@ -130,7 +133,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       )
       const allotment = Effect.flatMap(versionedOf(base.store, `${base.name}.allot`, append), ({ value, version }) => {
         const stamps = value.map((index) => stampBytes(version, index))
-        return this.#collect({ request, takers, contention, session, nonce, stamps }, maxRounds)
+        return this.collect({ request, takers, contention, session, nonce, stamps }, maxRounds)
       })
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
       return allotment.pipe(
@@ -145,8 +148,8 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes the tuples at the positions of the tickets, and removes all tickets. */
-  #collect<A>(allotment: Allotment<T, A>, roundsLeft: number): Taking<A> {
-    const { base } = this.#cells
+  private collect<A>(allotment: Allotment<T, A>, roundsLeft: number): Taking<A> {
+    const { base } = this.cells
     const { takers, contention, request, session, stamps } = allotment
     const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
     const look = base.operation("position", (tx) => readQueue(tx, takers, stamps.at(-1)!, expected))
@@ -154,24 +157,24 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       contention.tickets = queue?.tickets.length ?? 0
       contention.lonelyAllotments = contention.tickets > stamps.length ? 0 : contention.lonelyAllotments + 1
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
-      const take = this.#taking(request, (tx) => {
+      const take = this.taking(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
         if (tuples === "outdated" && roundsLeft > 1) return undefined
-        return this.#settle(tx, allotment, typeof tuples === "string" ? new Map() : tuples)
+        return this.settle(tx, allotment, typeof tuples === "string" ? new Map() : tuples)
       })
       return Effect.flatMap(take, (taken) =>
-        taken === undefined ? this.#collect(allotment, roundsLeft - 1) : Effect.succeed(taken)
+        taken === undefined ? this.collect(allotment, roundsLeft - 1) : Effect.succeed(taken)
       )
     })
   }
 
   /** Removes the tickets of an allotment, and takes the tuple of each that has one, unless the session has ended. */
-  #settle<A>(tx: TxView, allotment: Allotment<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
+  private settle<A>(tx: TxView, allotment: Allotment<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
     const { nonce, request, session, stamps } = allotment
     const isOpen = Sessions.exists(tx, session)
     return stamps.flatMap((stamp) => {
       const ticket = { nonce, cleanupKey: takesPrefix(session.id) + stamp }
-      if (this.#cells.settle(tx, ticket.cleanupKey, "cancelled") === "nothing") return []
+      if (this.cells.settle(tx, ticket.cleanupKey, "cancelled") === "nothing") return []
       const found = tuples.get(stamp)
       return found === undefined || !isOpen ? [] : [request.accept(tx, found, ticket)]
     })

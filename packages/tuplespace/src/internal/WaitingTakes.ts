@@ -47,92 +47,92 @@ interface Take {
 export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   /** Tickets that are due a tuple, and that this process does not serve. A ticket leaves when it is removed. */
   readonly holders = new Map<Key, FoundTicket>()
-  readonly #templates: Templates
-  readonly #onOffer: (nonce: string, offer: Offer) => void
-  readonly #takes = new Map<string, Take>()
-  readonly #due = new Set<Take>()
-  readonly #behind = new Set<Take>()
-  #followed: FollowedSpace<T>
+  private readonly templates: Templates
+  private readonly onOffer: (nonce: string, offer: Offer) => void
+  private readonly takes = new Map<string, Take>()
+  private readonly due = new Set<Take>()
+  private readonly behind = new Set<Take>()
+  private followed: FollowedSpace<T>
   /** Counts the commits that may have freed a tuple. */
-  #changes = 0
+  private changes = 0
 
   constructor(templates: Templates, onOffer: (nonce: string, offer: Offer) => void) {
-    this.#templates = templates
-    this.#onOffer = onOffer
-    this.#followed = new FollowedSpace(templates)
+    this.templates = templates
+    this.onOffer = onOffer
+    this.followed = new FollowedSpace(templates)
   }
 
   get isLookDue(): boolean {
-    return this.#due.size > 0
+    return this.due.size > 0
   }
 
   add(nonce: string, template: Compiled): void {
-    this.#takes.set(nonce, { nonce, template, state: "new", key: "", lookedAt: -1 })
-    this.#templates.add(nonce, template)
+    this.takes.set(nonce, { nonce, template, state: "new", key: "", lookedAt: -1 })
+    this.templates.add(nonce, template)
   }
 
   /** Notes that a take has its ticket, or still has it because the tuple of its offer has gone. */
   wait(nonce: string, key: Key): void {
-    const take = this.#takes.get(nonce)!
+    const take = this.takes.get(nonce)!
     take.key = key
-    this.#followed.adoptTicket(key)
-    this.#enter(take, "due")
+    this.followed.adoptTicket(key)
+    this.enter(take, "due")
   }
 
   remove(nonce: string): void {
-    this.#enter(this.#takes.get(nonce)!, "new")
-    this.#takes.delete(nonce)
-    this.#templates.remove(nonce)
+    this.enter(this.takes.get(nonce)!, "new")
+    this.takes.delete(nonce)
+    this.templates.remove(nonce)
   }
 
   /** Begins to follow the space, which has these tickets. */
   follow(tickets: ReadonlyArray<Entry>): void {
-    this.#followed = new FollowedSpace(this.#templates)
+    this.followed = new FollowedSpace(this.templates)
     this.holders.clear()
     const inOrder = tickets.toSorted((a, b) => (stampOf(a.key) < stampOf(b.key) ? -1 : 1))
-    for (const { cell, key } of inOrder) this.#followed.addTicket(key, cell)
+    for (const { cell, key } of inOrder) this.followed.addTicket(key, cell)
     this.lookAgain()
   }
 
   /** Lets all takes look at the store, because the process may have missed a tuple. */
   lookAgain(): void {
-    for (const take of this.#takes.values())
-      if (take.state !== "new" && take.state !== "offered") this.#enter(take, "due")
+    for (const take of this.takes.values())
+      if (take.state !== "new" && take.state !== "offered") this.enter(take, "due")
   }
 
   /** Applies one commit: its changes of tickets, the keys of its changed tuples, and those of them that a take may get. */
   apply(tickets: ReadonlyArray<KeyChange>, changed: ReadonlyArray<Key>, added: ReadonlyArray<FollowedTuple<T>>): void {
     for (const { after, key } of tickets) {
-      this.#followed.remove(key)
+      this.followed.remove(key)
       if (after === undefined) this.holders.delete(key)
-      else this.#followed.addTicket(key, after)
+      else this.followed.addTicket(key, after)
     }
-    for (const key of changed) this.#followed.remove(key)
-    for (const tuple of added) this.#followed.addTuple(tuple)
+    for (const key of changed) this.followed.remove(key)
+    for (const tuple of added) this.followed.addTuple(tuple)
     // A commit that only adds tickets frees no tuple, because a new ticket is behind all others.
     if (changed.length === 0 && tickets.every(({ after }) => after !== undefined)) return
-    this.#changes++
-    for (const take of this.#behind) this.#enter(take, "due")
+    this.changes++
+    for (const take of this.behind) this.enter(take, "due")
   }
 
   /** Offers each take the tuple that it is due by the feed. */
   decide(): void {
-    for (const { isCertain, ticket, tuple } of this.#followed.pairs()) {
-      const take = this.#takeOf(ticket)
+    for (const { isCertain, ticket, tuple } of this.followed.pairs()) {
+      const take = this.takeOf(ticket)
       if (take?.state !== "following") continue
-      if (isCertain) this.#offer(take, { tupleKey: tuple.key, tupleCell: tuple.cell, ticketCell: ticket.cell })
-      else if (take.lookedAt < this.#changes) this.#enter(take, "due")
+      if (isCertain) this.offer(take, { tupleKey: tuple.key, tupleCell: tuple.cell, ticketCell: ticket.cell })
+      else if (take.lookedAt < this.changes) this.enter(take, "due")
     }
   }
 
   /** Returns the nonces of up to `max` takes that must look at the store, by their tickets. End the look before the next one. */
   beginLook(max: number): ReadonlyMap<Key, string> {
     const look = new Map<Key, string>()
-    for (const take of this.#due) {
+    for (const take of this.due) {
       if (look.size === max) break
       look.set(take.key, take.nonce)
-      take.lookedAt = this.#changes
-      this.#enter(take, "looking")
+      take.lookedAt = this.changes
+      this.enter(take, "looking")
     }
     return look
   }
@@ -140,46 +140,46 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   /** `pairs` is `undefined` if the look has failed. */
   endLook(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookedPair<T>> | undefined): void {
     for (const { offer, ticket } of pairs ?? []) {
-      const take = this.#takeOf(ticket)
-      if (take?.state === "looking") this.#offer(take, offer)
+      const take = this.takeOf(ticket)
+      if (take?.state === "looking") this.offer(take, offer)
     }
     for (const nonce of look.values()) {
-      const take = this.#takes.get(nonce)
+      const take = this.takes.get(nonce)
       if (take?.state !== "looking") continue
-      if (pairs !== undefined && this.#knowsMatches(take, pairs)) this.#enter(take, "following")
-      else this.#enter(take, pairs === undefined || take.lookedAt < this.#changes ? "due" : "behind")
+      if (pairs !== undefined && this.knowsMatches(take, pairs)) this.enter(take, "following")
+      else this.enter(take, pairs === undefined || take.lookedAt < this.changes ? "due" : "behind")
     }
   }
 
   /**
    * Whether the feed has shown all matches of a take that has got nothing in a look. Earlier takers are due all these
-   * matches, so they are in `pairs`. `#followed` keeps them only once it has seen the take's ticket.
+   * matches, so they are in `pairs`. `followed` keeps them only once it has seen the take's ticket.
    */
-  #knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
-    const hasTicket = this.#followed.has(key)
+  private knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
+    const hasTicket = this.followed.has(key)
     return pairs.every(
-      ({ tuple }) => (hasTicket && this.#followed.has(tuple.key)) || !matchesSafely(template, tuple.tuple)
+      ({ tuple }) => (hasTicket && this.followed.has(tuple.key)) || !matchesSafely(template, tuple.tuple)
     )
   }
 
   /** Returns the take of a ticket that is due a tuple. Notes the ticket if this process has no such take. */
-  #takeOf(ticket: FoundTicket): Take | undefined {
-    const take = this.#takes.get(ticket.record.nonce)
+  private takeOf(ticket: FoundTicket): Take | undefined {
+    const take = this.takes.get(ticket.record.nonce)
     if (take?.key === ticket.key) return take
     if (!this.holders.has(ticket.key)) this.holders.set(ticket.key, ticket)
     return undefined
   }
 
-  #offer(take: Take, offer: Offer): void {
-    this.#enter(take, "offered")
-    this.#onOffer(take.nonce, offer)
+  private offer(take: Take, offer: Offer): void {
+    this.enter(take, "offered")
+    this.onOffer(take.nonce, offer)
   }
 
-  #enter(take: Take, state: Take["state"]): void {
+  private enter(take: Take, state: Take["state"]): void {
     take.state = state
-    if (state === "due") this.#due.add(take)
-    else this.#due.delete(take)
-    if (state === "behind") this.#behind.add(take)
-    else this.#behind.delete(take)
+    if (state === "due") this.due.add(take)
+    else this.due.delete(take)
+    if (state === "behind") this.behind.add(take)
+    else this.behind.delete(take)
   }
 }

@@ -43,14 +43,14 @@ export class ExportedSchemas {
   readonly stored: Records.StoredSchemas
   /** The number of lines that name none: the newest schema that is not retired. */
   readonly current: number
-  readonly #texts = new Map<number, ValueText>()
-  readonly #part: string | undefined
-  readonly #parts: ReadonlyArray<ExportedSchemas>
+  private readonly texts = new Map<number, ValueText>()
+  private readonly part: string | undefined
+  private readonly parts: ReadonlyArray<ExportedSchemas>
 
   constructor(heading: Heading, part?: string) {
     const { migrations = [], name, parts = {}, readThrough = [], retired = [], schemas } = heading
-    this.#part = part
-    this.#parts = Object.entries(parts).map(([each, ofPart]) => new ExportedSchemas({ name, ...ofPart }, each))
+    this.part = part
+    this.parts = Object.entries(parts).map(([each, ofPart]) => new ExportedSchemas({ name, ...ofPart }, each))
     this.heading = heading
     const records = schemas.map(({ format, key, kind, value }, i) => ({
       key: Records.recordKey(name, i + 1, part),
@@ -88,25 +88,25 @@ export class ExportedSchemas {
   /** Converts the values of a schema. `undefined` if the export has no schema with this number. */
   textOf(number: number): ValueText | undefined {
     const record = this.stored.records[number - 1]
-    if (record !== undefined && !this.#texts.has(number)) this.#texts.set(number, new ValueText(descriptionOf(record)))
-    return this.#texts.get(number)
+    if (record !== undefined && !this.texts.has(number)) this.texts.set(number, new ValueText(descriptionOf(record)))
+    return this.texts.get(number)
   }
 
   /** Throws `StoreError` (`SchemaMismatch`) if the collection of a store can't take these schemas. */
   checkAgainst(target: Records.StoredSchemas): void {
-    if (target.history.isDropping) throw this.#mismatch("is being dropped", "Finish the drop first")
+    if (target.history.isDropping) throw this.mismatch("is being dropped", "Finish the drop first")
     const own = this.descriptions[this.current - 1]!
     for (const { key, kind } of liveRecords(target).map(descriptionOf)) {
       const advice = "Drop it first, or import into another store"
-      if (kind !== own.kind) throw this.#mismatch(`is a ${kind} in the store, and a ${own.kind} in the export`, advice)
+      if (kind !== own.kind) throw this.mismatch(`is a ${kind} in the store, and a ${own.kind} in the export`, advice)
       const differences = incompatibilities(own.key, key, "key")
       if (differences.length > 0 && incompatibilities(key, own.key, "key").length > 0) {
-        throw this.#mismatch(`has other keys in the store than in the export (${differences.join("; ")})`, advice)
+        throw this.mismatch(`has other keys in the store than in the export (${differences.join("; ")})`, advice)
       }
     }
   }
 
-  #mismatch(what: string, advice: string): StoreError {
+  private mismatch(what: string, advice: string): StoreError {
     const { name } = this.heading
     const message = `Collection ${JSON.stringify(name)} ${what}. It is unchanged. ${advice}`
     return schemaMismatch(message, { collection: name })
@@ -118,15 +118,15 @@ export class ExportedSchemas {
    */
   register(tx: TxView): ReadonlyArray<number> {
     const { name } = this.heading
-    const target = Records.readStored(tx, name, this.#part)
+    const target = Records.readStored(tx, name, this.part)
     this.checkAgainst(target)
-    for (const part of this.#parts) part.register(tx)
+    for (const part of this.parts) part.register(tx)
     const { history } = target
     const known = new Map(target.records.map(({ number, text }) => [text, number]))
     let last = target.records.at(-1)?.number ?? 0
     const numbers = this.stored.records.map(({ text }) => {
       if (known.has(text)) return known.get(text)!
-      tx.set(Records.recordKey(name, ++last, this.#part), Records.jsonValue(text))
+      tx.set(Records.recordKey(name, ++last, this.part), Records.jsonValue(text))
       known.set(text, last)
       return last
     })
@@ -151,7 +151,7 @@ export class ExportedSchemas {
       retiring: history.retiring.filter(({ number }) => !inUse.includes(number)),
       dropped: history.dropped.filter((number) => !numbers.includes(number))
     }
-    if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next, this.#part)
+    if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next, this.part)
     return numbers
   }
 }

@@ -75,22 +75,26 @@ export const exportTo = <A>(
 class Exporter<A> {
   /** What to scan: the marker of a restore, the schemas of each collection, and then their content. */
   readonly ranges: ReadonlyArray<KeySpan>
-  readonly #collections: ReadonlyArray<PreparedCollection>
-  readonly #output: Output<A>
+  private readonly collections: ReadonlyArray<PreparedCollection>
+  private readonly output: Output<A>
   /** For each range of content: its collection, and whether it is the first or the last range of it. */
-  readonly #sections: ReadonlyArray<{ readonly index: number; readonly isFirst: boolean; readonly isLast: boolean }>
-  readonly #sources: Array<Source> = []
-  #schemaCells: Array<Item> = []
+  private readonly sections: ReadonlyArray<{
+    readonly index: number
+    readonly isFirst: boolean
+    readonly isLast: boolean
+  }>
+  private readonly sources: Array<Source> = []
+  private schemaCells: Array<Item> = []
 
   constructor(collections: ReadonlyArray<PreparedCollection>, output: Output<A>) {
-    this.#collections = collections
-    this.#output = output
+    this.collections = collections
+    this.output = output
     this.ranges = [
       onlyKey(restoreMarker),
       ...collections.map(({ base }) => Records.keysBelow(Records.schemasPrefix + encodePart(base.name))),
       ...collections.flatMap(({ layout }) => layout.ranges)
     ]
-    this.#sections = collections.flatMap(({ layout: { ranges } }, index) =>
+    this.sections = collections.flatMap(({ layout: { ranges } }, index) =>
       ranges.map((_, i) => ({ index, isFirst: i === 0, isLast: i === ranges.length - 1 }))
     )
   }
@@ -101,22 +105,22 @@ class Exporter<A> {
       if (page.entries.length > 0) throw restoreNotComplete()
       return []
     }
-    if (page.range <= this.#collections.length) return this.#readSchemas(page)
-    const { index, isFirst, isLast } = this.#sections[page.range - 1 - this.#collections.length]!
-    const source = this.#sources[index]!
+    if (page.range <= this.collections.length) return this.readSchemas(page)
+    const { index, isFirst, isLast } = this.sections[page.range - 1 - this.collections.length]!
+    const source = this.sources[index]!
     const found = page.entries.flatMap((entry) => readLine(source, entry, nowMillis) ?? [])
     const lines = source.layout.arrange?.(found, isLast && page.isLast) ?? found
-    return this.#output.ofLines(source, lines, isFirst && page.isFirst)
+    return this.output.ofLines(source, lines, isFirst && page.isFirst)
   }
 
-  #readSchemas({ entries, isLast }: Page): ReadonlyArray<A> {
-    this.#schemaCells.push(...entries.map(({ cell, key }) => ({ key, value: cell.value })))
+  private readSchemas({ entries, isLast }: Page): ReadonlyArray<A> {
+    this.schemaCells.push(...entries.map(({ cell, key }) => ({ key, value: cell.value })))
     if (!isLast) return []
-    const collection = this.#collections[this.#sources.length]!
-    this.#sources.push(sourceOf(collection, this.#schemaCells))
-    this.#schemaCells = []
-    if (this.#sources.length < this.#collections.length) return []
-    return this.#output.ofSchemas(this.#sources)
+    const collection = this.collections[this.sources.length]!
+    this.sources.push(sourceOf(collection, this.schemaCells))
+    this.schemaCells = []
+    if (this.sources.length < this.collections.length) return []
+    return this.output.ofSchemas(this.sources)
   }
 }
 

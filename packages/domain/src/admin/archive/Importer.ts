@@ -67,125 +67,125 @@ const decodeFirstLine = Schema.decodeUnknownEffect(FirstLine, { onExcessProperty
 export class Importer {
   /** Lines of one step. */
   static readonly stepLines = 500
-  readonly #collections: ReadonlyMap<string, PreparedCollection>
-  readonly #options: ImportOptions
+  private readonly collections: ReadonlyMap<string, PreparedCollection>
+  private readonly options: ImportOptions
   /** The collections of the file, from its first line on. Those that have begun are removed. */
-  #sources: Map<string, LineReader> | undefined
-  #source: LineReader | undefined
+  private sources: Map<string, LineReader> | undefined
+  private source: LineReader | undefined
   /** How many lines of this collection were read. */
-  #lineCount = 0
-  #pending: Array<PendingLine> = []
+  private lineCount = 0
+  private pending: Array<PendingLine> = []
   /** Length of the waiting lines. */
-  #pendingCharacters = 0
+  private pendingCharacters = 0
   /** The number of the line that is being read, from 1. */
-  #lineNumber = 0
+  private lineNumber = 0
   /** All lines up to this one are stored. */
-  #lastStoredLine = 0
-  #hasEnded = false
+  private lastStoredLine = 0
+  private hasEnded = false
 
   constructor(collections: ReadonlyArray<PreparedCollection>, options: ImportOptions) {
-    this.#collections = new Map(collections.map((collection) => [collection.base.name, collection]))
-    this.#options = options
+    this.collections = new Map(collections.map((collection) => [collection.base.name, collection]))
+    this.options = options
   }
 
-  #error(why: string, line = this.#lineNumber): ImportError {
+  private error(why: string, line = this.lineNumber): ImportError {
     const done =
-      this.#lastStoredLine === 0 || this.#options.dryRun === true
+      this.lastStoredLine === 0 || this.options.dryRun === true
         ? "Nothing was imported"
-        : `Lines 1 to ${this.#lastStoredLine} are imported, the others are not. Correct the file, then import it again with \`replace: true\``
+        : `Lines 1 to ${this.lastStoredLine} are imported, the others are not. Correct the file, then import it again with \`replace: true\``
     return new ImportError({ message: `Line ${line} ${why}. ${done}`, line })
   }
 
-  #fail(why: string): Effect.Effect<never, ImportError> {
-    return Effect.suspend(() => Effect.fail(this.#error(why)))
+  private fail(why: string): Effect.Effect<never, ImportError> {
+    return Effect.suspend(() => Effect.fail(this.error(why)))
   }
 
   /** Stores the next lines of the text. */
   store(texts: ReadonlyArray<string>): Effect.Effect<Progress, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       for (const text of texts) {
-        this.#lineNumber++
+        this.lineNumber++
         if (text.trim() === "") continue
-        if (this.#hasEnded) return yield* this.#fail("is behind the last line of the export")
-        if (this.#pendingCharacters + text.length > maxStepCharacters) yield* this.#flush
-        yield* this.#readLine(yield* this.#parse(text), text)
+        if (this.hasEnded) return yield* this.fail("is behind the last line of the export")
+        if (this.pendingCharacters + text.length > maxStepCharacters) yield* this.flush
+        yield* this.readLine(yield* this.parse(text), text)
       }
-      yield* this.#flush
-      this.#lastStoredLine = this.#lineNumber
-      return { line: this.#lastStoredLine, collection: this.#source?.collection.base.name }
+      yield* this.flush
+      this.lastStoredLine = this.lineNumber
+      return { line: this.lastStoredLine, collection: this.source?.collection.base.name }
     })
   }
 
-  #parse(text: string): Effect.Effect<Line, ImportError> {
+  private parse(text: string): Effect.Effect<Line, ImportError> {
     return Effect.flatMap(
       Effect.try({
         try: (): unknown => JSON.parse(text),
-        catch: (error) => this.#error(`is no JSON: ${String(error)}`)
+        catch: (error) => this.error(`is no JSON: ${String(error)}`)
       }),
       (json) =>
         typeof json === "object" && json !== null && !Array.isArray(json)
           ? Effect.succeed(json as Line)
-          : this.#fail("is no JSON object")
+          : this.fail("is no JSON object")
     )
   }
 
-  #readLine(json: Line, text: string): Effect.Effect<void, ImportError | StoreError, any> {
+  private readLine(json: Line, text: string): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      if (this.#sources === undefined) return yield* this.#readFirstLine(json)
+      if (this.sources === undefined) return yield* this.readFirstLine(json)
       if (json["end"] === true) {
-        this.#hasEnded = true
+        this.hasEnded = true
         return
       }
-      if ("collection" in json) return yield* this.#beginCollection(json["collection"])
-      if (this.#source === undefined) return yield* this.#fail("belongs to no collection")
-      const checked = yield* Effect.mapError(this.#source.read(json), (why) => this.#error(why))
-      if (this.#options.dryRun === true) return
-      this.#pending.push({ ...checked, number: this.#lineNumber, index: this.#lineCount++ })
-      this.#pendingCharacters += text.length
+      if ("collection" in json) return yield* this.beginCollection(json["collection"])
+      if (this.source === undefined) return yield* this.fail("belongs to no collection")
+      const checked = yield* Effect.mapError(this.source.read(json), (why) => this.error(why))
+      if (this.options.dryRun === true) return
+      this.pending.push({ ...checked, number: this.lineNumber, index: this.lineCount++ })
+      this.pendingCharacters += text.length
     })
   }
 
   /** Checks the first line, and the collections that it names. Nothing is changed before. */
-  #readFirstLine(json: Line): Effect.Effect<void, ImportError | StoreError, any> {
+  private readFirstLine(json: Line): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { collections } = yield* Effect.mapError(decodeFirstLine(json), ({ message }) =>
-        this.#error(`is not the first line of an export: ${message}`)
+        this.error(`is not the first line of an export: ${message}`)
       )
       const sources = new Map<string, LineReader>()
       for (const heading of collections) {
-        const source = yield* this.#sourceOf(heading)
+        const source = yield* this.sourceOf(heading)
         sources.set(heading.name, source)
-        yield* this.#checkStore(source)
+        yield* this.checkStore(source)
       }
-      this.#sources = sources
+      this.sources = sources
     })
   }
 
   /** Fails unless the application could use the collection after the import. */
-  #sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
+  private sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
     const label = JSON.stringify(heading.name)
-    const collection = this.#collections.get(heading.name)
-    if (collection === undefined) return this.#fail(`names the collection ${label}, which you have not given`)
+    const collection = this.collections.get(heading.name)
+    if (collection === undefined) return this.fail(`names the collection ${label}, which you have not given`)
     const own = collection.base.registration.description.kind
     const other = heading.schemas.find(({ kind }) => kind !== own)
-    if (other !== undefined) return this.#fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
+    if (other !== undefined) return this.fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
     return Effect.flatMap(
       Effect.try({
         try: () => new LineReader(collection, new ExportedSchemas(heading)),
-        catch: (error) => this.#error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
+        catch: (error) => this.error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
       }),
       (source) =>
         source.mismatch === undefined
           ? Effect.succeed(source)
-          : this.#fail(`has another Schema for ${label}. ${source.mismatch}`)
+          : this.fail(`has another Schema for ${label}. ${source.mismatch}`)
     )
   }
 
-  #checkStore({ collection, schemas }: LineReader): Effect.Effect<void, StoreError, any> {
+  private checkStore({ collection, schemas }: LineReader): Effect.Effect<void, StoreError, any> {
     const { base } = collection
     return operation(collection, (tx) => {
       schemas.checkAgainst(readStored(tx, base.name))
-      if (this.#options.replace === true) return
+      if (this.options.replace === true) return
       for (const start of [base.items, base.index, InboxCells.cellsOf(base.name).start]) {
         if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
       }
@@ -193,20 +193,20 @@ export class Importer {
   }
 
   /** Begins the next collection. */
-  #beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
+  private beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      yield* this.#flush
-      const source = this.#sources!.get(name as string)
+      yield* this.flush
+      const source = this.sources!.get(name as string)
       if (source === undefined) {
-        return yield* this.#fail("begins a collection that the first line does not name, or that was there already")
+        return yield* this.fail("begins a collection that the first line does not name, or that was there already")
       }
-      this.#sources!.delete(name as string)
-      this.#source = source
-      this.#lineCount = 0
-      if (this.#options.dryRun === true) return
+      this.sources!.delete(name as string)
+      this.source = source
+      this.lineCount = 0
+      if (this.options.dryRun === true) return
       yield* operation(source.collection, (tx) => source.schemas.register(tx))
-      yield* this.#clear(source.collection)
-      this.#lastStoredLine = this.#lineNumber
+      yield* this.clear(source.collection)
+      this.lastStoredLine = this.lineNumber
     })
   }
 
@@ -214,7 +214,7 @@ export class Importer {
    * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
    * running processes keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
    */
-  #clear(collection: PreparedCollection): Effect.Effect<void, StoreError, any> {
+  private clear(collection: PreparedCollection): Effect.Effect<void, StoreError, any> {
     const { base } = collection
     const { end, start } = keysOf(base.name)
     const step = (limit: number) =>
@@ -233,11 +233,11 @@ export class Importer {
   }
 
   /** Stores the lines that wait. */
-  get #flush(): Effect.Effect<void, ImportError | StoreError, any> {
+  private get flush(): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.suspend(() => {
-      const lines = this.#pending
+      const lines = this.pending
       if (lines.length === 0) return Effect.void
-      const { collection, schemas } = this.#source!
+      const { collection, schemas } = this.source!
       const { layout } = collection
       let writtenLine = 0
       const stored = operation(collection, (tx) => {
@@ -264,14 +264,14 @@ export class Importer {
         onFailure: (error) =>
           Effect.fail(
             error.reason._tag === "InvalidInput"
-              ? this.#error(`can't be stored: ${error.reason.message}`, writtenLine)
+              ? this.error(`can't be stored: ${error.reason.message}`, writtenLine)
               : error
           ),
         onSuccess: () =>
           Effect.sync(() => {
-            this.#lastStoredLine = lines.at(-1)!.number
-            this.#pending = []
-            this.#pendingCharacters = 0
+            this.lastStoredLine = lines.at(-1)!.number
+            this.pending = []
+            this.pendingCharacters = 0
           })
       })
     })
@@ -280,7 +280,7 @@ export class Importer {
   /** Checks that the text is complete. */
   get end(): Effect.Effect<void, ImportError> {
     return Effect.suspend(() =>
-      this.#hasEnded ? Effect.void : this.#fail("is the last one, but the export has more. The file is incomplete")
+      this.hasEnded ? Effect.void : this.fail("is the last one, but the export has more. The file is incomplete")
     )
   }
 }

@@ -33,10 +33,10 @@ export class LineReader {
   readonly collection: PreparedCollection
   readonly schemas: ExportedSchemas
   /** How the importing application reads each schema. Empty without an application. */
-  readonly #verdicts: ReadonlyArray<Verdict>
+  private readonly verdicts: ReadonlyArray<Verdict>
   /** The number of the application's own schema in the export, and its codecs. */
-  readonly #own: { readonly number: number; readonly codecAt: CodecAt | undefined } | undefined
-  readonly #keyTests: ReadonlyArray<(part: unknown) => boolean>
+  private readonly own: { readonly number: number; readonly codecAt: CodecAt | undefined } | undefined
+  private readonly keyTests: ReadonlyArray<(part: unknown) => boolean>
 
   /** May throw if the first line has something that is no shape. */
   constructor(collection: PreparedCollection, schemas: ExportedSchemas) {
@@ -45,15 +45,15 @@ export class LineReader {
     const { registration } = collection.base
     const { fields, key, kind, value } = collection.description
     const comparison = registration.isAdopted ? undefined : new Comparison(registration, schemas.stored)
-    this.#verdicts = comparison === undefined ? [] : schemas.stored.records.map((each) => comparison.verdictOn(each))
+    this.verdicts = comparison === undefined ? [] : schemas.stored.records.map((each) => comparison.verdictOn(each))
     const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
-    this.#own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
-    this.#keyTests = schemas.descriptions.map((description, i) => {
+    this.own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
+    this.keyTests = schemas.descriptions.map((description, i) => {
       // Without its application, a key of a type of the user's own can't be checked.
       const restored = () =>
         Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
       const decode = Schema.decodeUnknownOption(
-        ((i + 1 === this.#own?.number && key && sortable(key)) || restored()) as Schema.Codec<unknown>
+        ((i + 1 === this.own?.number && key && sortable(key)) || restored()) as Schema.Codec<unknown>
       )
       return (part) => Option.isSome(decode(part))
     })
@@ -61,7 +61,7 @@ export class LineReader {
 
   /** Why the importing application could not use the collection afterwards. */
   get mismatch(): string | undefined {
-    const refused = this.#verdicts.find(
+    const refused = this.verdicts.find(
       ({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true
     )
     return refused?.mismatch?.reason.message
@@ -74,26 +74,26 @@ export class LineReader {
     const decoded = lineCodecOf(layout.schemaOf(json)).decode(json)
     if (Result.isFailure(decoded)) return Effect.fail(doesNotFit(decoded.failure))
     const line = decoded.success
-    if (layout.keyOf !== undefined && !this.#keyTests.some((fits) => fits(layout.keyOf!(line)))) {
+    if (layout.keyOf !== undefined && !this.keyTests.some((fits) => fits(layout.keyOf!(line)))) {
       return Effect.fail("has a key that does not fit its Schema")
     }
     const key = Result.try(() => layout.cellOf?.(line) ?? base.items)
     if (Result.isFailure(key)) return Effect.fail(`can't be stored: ${messageOf(key.failure)}`)
     const path = "value" in line ? layout.pathOf?.(line) : undefined
     if (path === undefined) return Effect.succeed({ line, schema, bytes: undefined })
-    const mismatch = this.#verdicts[schema - 1]?.mismatch
+    const mismatch = this.verdicts[schema - 1]?.mismatch
     if (mismatch !== undefined) return Effect.fail(`has a value that this process can't read: ${messageOf(mismatch)}`)
     const bytes = Result.try(() => text.fromJson(line["value"], path, key.success))
     if (Result.isFailure(bytes)) return Effect.fail(doesNotFit(bytes.failure))
     const checked = { line, schema, bytes: bytes.success }
-    if (text.isExact || schema !== this.#own?.number || isBytes(line["value"])) return Effect.succeed(checked)
-    return Effect.as(this.#checkByProgram(bytes.success, path, key.success), checked)
+    if (text.isExact || schema !== this.own?.number || isBytes(line["value"])) return Effect.succeed(checked)
+    return Effect.as(this.checkByProgram(bytes.success, path, key.success), checked)
   }
 
   /** Runs the checks and transformations that only the application has. */
-  #checkByProgram(bytes: Uint8Array, path: Path, key: string): Effect.Effect<unknown, string, any> {
+  private checkByProgram(bytes: Uint8Array, path: Path, key: string): Effect.Effect<unknown, string, any> {
     try {
-      return Effect.succeed(this.#own?.codecAt?.(path)?.codec.decode(new Value(bytes), key))
+      return Effect.succeed(this.own?.codecAt?.(path)?.codec.decode(new Value(bytes), key))
     } catch (error) {
       return NeedsEffect.is(error) ? Effect.mapError(error.effect, doesNotFit) : Effect.fail(doesNotFit(error))
     }

@@ -74,8 +74,8 @@ interface Converter {
 export class ValueText {
   /** Whether the stored schema refuses all that its application refuses. */
   readonly isExact: boolean
-  readonly #partAt: CodecAt
-  readonly #converters = new Map<CellSchema, Converter>()
+  private readonly partAt: CodecAt
+  private readonly converters = new Map<CellSchema, Converter>()
 
   constructor({ kind, value }: Description) {
     const restored = Option.liftThrowable(() => {
@@ -83,11 +83,11 @@ export class ValueText {
       return { isExact, partAt: partsOf(kind, schema) }
     })()
     this.isExact = Option.exists(restored, ({ isExact }) => isExact)
-    this.#partAt = Option.isSome(restored) ? restored.value.partAt : () => undefined
+    this.partAt = Option.isSome(restored) ? restored.value.partAt : () => undefined
   }
 
-  #converterOf(part: CellSchema): Converter {
-    const known = this.#converters.get(part)
+  private converterOf(part: CellSchema): Converter {
+    const known = this.converters.get(part)
     if (known !== undefined) return known
     // A restored Schema needs no services.
     const json = JsonCodec.of(part.schema as Schema.Codec<unknown, unknown>)
@@ -95,18 +95,18 @@ export class ValueText {
       toJson: Schema.encodeUnknownSync(json),
       fromJson: Schema.decodeUnknownSync(json, { onExcessProperty: "error" })
     }
-    this.#converters.set(part, converter)
+    this.converters.set(part, converter)
     return converter
   }
 
   /** Returns the JSON of a value, without its metadata. */
   toJson(stored: Value, path: Path, key: Key): Schema.Json {
     const bytes = withSchemaNumber(hasMetadata(stored.bytes) ? withoutMetadata(stored.bytes) : stored.bytes, 0)
-    const part = this.#partAt(path)
+    const part = this.partAt(path)
     const readable =
       part &&
       Result.try(() => {
-        const json = this.#converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
+        const json = this.converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
         const again = this.fromJson(json, path, key)
         return again.length === bytes.length && again.every((byte, i) => byte === bytes[i]) ? json : undefined
       })
@@ -117,8 +117,8 @@ export class ValueText {
   /** Returns the bytes of a value, with schema number 0. Throws an error that says why the JSON does not fit. */
   fromJson(json: unknown, path: Path, key: Key): Uint8Array {
     if (isBytes(json)) return decodeBytes(json).value
-    const part = this.#partAt(path)
+    const part = this.partAt(path)
     if (part === undefined) throw new TypeError("its Schema has no such part, or only its application can encode it")
-    return part.codec.encode(this.#converterOf(part).fromJson(json), 0, key).bytes
+    return part.codec.encode(this.converterOf(part).fromJson(json), 0, key).bytes
   }
 }

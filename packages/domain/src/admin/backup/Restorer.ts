@@ -137,24 +137,24 @@ export const inSteps = <R>(
 type Source = Pick<Seen, "identity" | "version">
 
 export class Restorer {
-  readonly #store: StoreKey<any>
-  readonly #engine: Engine
+  private readonly store: StoreKey<any>
+  private readonly engine: Engine
   /** The version of the marker that this restore has set. */
-  #markerVersion: Version = 0
+  private markerVersion: Version = 0
 
   constructor(store: StoreKey<any>, engine: Engine) {
-    this.#store = store
-    this.#engine = engine
+    this.store = store
+    this.engine = engine
   }
 
   /** Fails unless the caller may restore the store. Changes nothing. */
   check(replace: boolean): Effect.Effect<void, StoreError, any> {
-    return Operation.make(this.#store, "restore.check", (tx) => void this.#check(tx, replace))
+    return Operation.make(this.store, "restore.check", (tx) => void this.checkIn(tx, replace))
   }
 
   /** Returns whether an earlier restore has not ended. Its data need no protection. */
-  #check(tx: TxView, replace: boolean): boolean {
-    if (this.#engine.backend.raiseEpoch === undefined) throw withoutEpochs()
+  private checkIn(tx: TxView, replace: boolean): boolean {
+    if (this.engine.backend.raiseEpoch === undefined) throw withoutEpochs()
     const isUsed = hasData(tx)
     const marker = tx.get(restoreMarker)
     const isUnfinished = marker !== undefined
@@ -170,17 +170,17 @@ export class Restorer {
   /** Steps 1 and 2. If the store refuses a new epoch, it stays as it was. */
   begin(backup: Source, replace: boolean): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const { backend } = this.#engine
-      const { before, origin, wasUnfinished } = yield* Operation.make(this.#store, "restore.begin", (tx) => {
-        const wasUnfinished = this.#check(tx, replace)
-        const [before, origin] = [tx.get(originKey), this.#originAfter(tx, backup, wasUnfinished)]
+      const { backend } = this.engine
+      const { before, origin, wasUnfinished } = yield* Operation.make(this.store, "restore.begin", (tx) => {
+        const wasUnfinished = this.checkIn(tx, replace)
+        const [before, origin] = [tx.get(originKey), this.originAfter(tx, backup, wasUnfinished)]
         tx.set(restoreMarker, fromCounter(backup.version))
         tx.set(originKey, jsonValue(origin))
         return { before, origin, wasUnfinished }
       })
       const { cells, version } = yield* backend.read({ keys: [restoreMarker], ranges: [] })
-      this.#markerVersion = cells[0]?.version ?? -1
-      const undo = this.#step("undo", (tx) => {
+      this.markerVersion = cells[0]?.version ?? -1
+      const undo = this.step("undo", (tx) => {
         if (!wasUnfinished) tx.delete(restoreMarker)
         if (before === undefined) tx.delete(originKey)
         else tx.set(originKey, before)
@@ -197,24 +197,24 @@ export class Restorer {
    * Returns the record of which store this place holds after the restore. An empty store becomes the store of the
    * backup. Any other keeps its identity, as when staging gets the data of production.
    */
-  #originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
+  private originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
     const value = tx.get(originKey)
     const origin = originOf(value && { value })
     const hasReplaced = isUnfinished ? origin?.hasReplaced === true : hasData(tx)
-    const identity = hasReplaced ? identityOf({ origin, place: placeOf(this.#engine.backend) }) : backup.identity
+    const identity = hasReplaced ? identityOf({ origin, place: placeOf(this.engine.backend) }) : backup.identity
     const epoch = Math.max(tx.epoch, epochOf(backup.version)) + 1
     return { identity, epoch, upTo: identity === backup.identity ? backup.version : 0, hasReplaced }
   }
 
   /** Step 3. */
   get clear(): Effect.Effect<void, StoreError, any> {
-    return Effect.forEach(deletedRanges, (range) => this.#consume(range, () => {}), { discard: true })
+    return Effect.forEach(deletedRanges, (range) => this.consume(range, () => {}), { discard: true })
   }
 
   /** Step 4, for some records. */
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError, any> {
-    return inSteps(records, this.#engine.limits, (group) =>
-      this.#step("write", (tx) => {
+    return inSteps(records, this.engine.limits, (group) =>
+      this.step("write", (tx) => {
         for (const { key, value } of group) {
           if (value === undefined) tx.delete(stagedKey(key))
           else tx.set(stagedKey(key), value)
@@ -226,24 +226,24 @@ export class Restorer {
   /** Step 5. */
   get finish(): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      yield* this.#consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
+      yield* this.consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
       const { end } = keysBelow(prefixes.cleanup)
       for (let start = prefixes.cleanup; ;) {
-        const [action] = yield* this.#step("cleanup", (tx) => tx.range({ start, end, limit: 1 }))
+        const [action] = yield* this.step("cleanup", (tx) => tx.range({ start, end, limit: 1 }))
         if (action === undefined) break
         const sid = sidOf(action.key, prefixes.cleanup)
-        yield* Sessions.runCleanup(this.#store, sid)
+        yield* Sessions.runCleanup(this.store, sid)
         start = prefixEnd(cleanupPrefix(sid))
       }
-      yield* this.#step("finish", (tx) => tx.delete(restoreMarker))
+      yield* this.step("finish", (tx) => tx.delete(restoreMarker))
     })
   }
 
   /** Deletes all cells of a range, in steps. Calls `use` with each one. */
-  #consume(range: Range, use: (tx: TxView, item: Item) => void): Effect.Effect<void, StoreError, any> {
+  private consume(range: Range, use: (tx: TxView, item: Item) => void): Effect.Effect<void, StoreError, any> {
     let { start } = range
     const step = inSmallSteps(maxDeletedCells, (limit) =>
-      this.#step("clear", (tx) => {
+      this.step("clear", (tx) => {
         const page = { start, end: range.end, limit }
         const items = tx.range(page)
         for (const item of items) {
@@ -257,9 +257,9 @@ export class Restorer {
   }
 
   /** Runs one transaction of the restore. Fails if another restore has replaced the marker. */
-  #step<A>(label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
-    return Operation.make(this.#store, `restore.${label}`, (tx) => {
-      if (tx.versionOf(restoreMarker) !== this.#markerVersion) throw replacedByAnother()
+  private step<A>(label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    return Operation.make(this.store, `restore.${label}`, (tx) => {
+      if (tx.versionOf(restoreMarker) !== this.markerVersion) throw replacedByAnother()
       return run(tx)
     })
   }

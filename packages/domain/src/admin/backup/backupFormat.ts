@@ -143,67 +143,67 @@ export const decode = <E, R>(bytes: Stream.Stream<Uint8Array, E, R>): Stream.Str
   })
 
 class Decoder {
-  #chunks: Array<Uint8Array> = []
-  #bufferedBytes = 0
+  private chunks: Array<Uint8Array> = []
+  private bufferedBytes = 0
   /** Where the buffered bytes begin in the backup. */
-  #offset = 0
-  #checksum: Uint8Array = header
-  #hasEnded = false
+  private offset = 0
+  private checksum: Uint8Array = header
+  private hasEnded = false
 
   /** Streams the frames that are complete with this chunk. */
   add(chunk: Uint8Array): Stream.Stream<CheckedFrame, StoreError> {
-    this.#chunks.push(chunk)
-    this.#bufferedBytes += chunk.length
+    this.chunks.push(chunk)
+    this.bufferedBytes += chunk.length
     return Stream.unfold(undefined, () =>
-      Effect.map(this.#nextFrame(), (frame) => frame && ([frame, undefined] as const))
+      Effect.map(this.nextFrame(), (frame) => frame && ([frame, undefined] as const))
     )
   }
 
   finish(): Effect.Effect<void, StoreError> {
-    if (this.#hasEnded) return Effect.void
-    const bytes = this.#offset + this.#bufferedBytes
+    if (this.hasEnded) return Effect.void
+    const bytes = this.offset + this.bufferedBytes
     return failCorrupt(`is not complete: it ends after ${bytes} bytes, without its last frame`)
   }
 
   /** Returns the next `count` bytes, or `undefined` if they have not come yet. */
-  #peek(count: number): Uint8Array | undefined {
-    if (this.#bufferedBytes < count) return undefined
-    if (this.#chunks[0]!.length < count) this.#chunks = [concat(this.#chunks)]
-    return this.#chunks[0]!.subarray(0, count)
+  private peek(count: number): Uint8Array | undefined {
+    if (this.bufferedBytes < count) return undefined
+    if (this.chunks[0]!.length < count) this.chunks = [concat(this.chunks)]
+    return this.chunks[0]!.subarray(0, count)
   }
 
-  /** Drops bytes that `#peek` has returned. */
-  #skip(count: number): void {
-    this.#chunks[0] = this.#chunks[0]!.subarray(count)
-    this.#bufferedBytes -= count
-    this.#offset += count
+  /** Drops bytes that `peek` has returned. */
+  private skip(count: number): void {
+    this.chunks[0] = this.chunks[0]!.subarray(count)
+    this.bufferedBytes -= count
+    this.offset += count
   }
 
-  #nextFrame(): Effect.Effect<CheckedFrame | undefined, StoreError> {
-    if (this.#hasEnded && this.#bufferedBytes > 0)
-      return failCorrupt(`has more bytes after its end, at byte ${this.#offset}`)
-    if (this.#offset === 0) {
-      const found = this.#peek(headerBytes)
+  private nextFrame(): Effect.Effect<CheckedFrame | undefined, StoreError> {
+    if (this.hasEnded && this.bufferedBytes > 0)
+      return failCorrupt(`has more bytes after its end, at byte ${this.offset}`)
+    if (this.offset === 0) {
+      const found = this.peek(headerBytes)
       if (found === undefined) return Effect.undefined
       if (fromBytes(found) !== fromBytes(header)) return Effect.fail(otherHeader(found))
-      this.#skip(headerBytes)
+      this.skip(headerBytes)
     }
-    const lengths = this.#peek(lengthsBytes)
+    const lengths = this.peek(lengthsBytes)
     if (lengths === undefined) return Effect.undefined
     const length = viewOf(lengths).getUint32(0)
     // The checksum comes only at the end of the frame. A corrupt length could make the decoder buffer gigabytes before
     // that, so the length is checked by its flipped copy first.
-    if (viewOf(lengths).getInt32(4) !== ~length) return failCorrupt(`is corrupt at byte ${this.#offset}`)
-    const frame = this.#peek(lengthsBytes + length + checksumBytes)
+    if (viewOf(lengths).getInt32(4) !== ~length) return failCorrupt(`is corrupt at byte ${this.offset}`)
+    const frame = this.peek(lengthsBytes + length + checksumBytes)
     if (frame === undefined) return Effect.undefined
-    return Effect.flatMap(checksumOf(this.#checksum, frame.subarray(0, -checksumBytes)), (expected) => {
-      const [checksum, endBytes] = [Hex.encode(expected), this.#offset + frame.length]
+    return Effect.flatMap(checksumOf(this.checksum, frame.subarray(0, -checksumBytes)), (expected) => {
+      const [checksum, endBytes] = [Hex.encode(expected), this.offset + frame.length]
       const isRight = checksum === Hex.encode(frame.subarray(-checksumBytes))
       const decoded = isRight ? frameOf(frame.subarray(lengthsBytes, -checksumBytes)) : undefined
-      if (decoded === undefined) return failCorrupt(`is corrupt between its bytes ${this.#offset} and ${endBytes}`)
-      this.#skip(frame.length)
-      this.#checksum = expected
-      this.#hasEnded = decoded._tag === "End"
+      if (decoded === undefined) return failCorrupt(`is corrupt between its bytes ${this.offset} and ${endBytes}`)
+      this.skip(frame.length)
+      this.checksum = expected
+      this.hasEnded = decoded._tag === "End"
       return Effect.succeed({ ...decoded, checksum, endBytes })
     })
   }

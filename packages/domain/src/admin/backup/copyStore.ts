@@ -60,12 +60,12 @@ export const newEpoch = unavailable(
 export class ChangeBuffer {
   /** All changes up to this version have come. */
   version: Version
-  #changes = new Map<Key, BackupRecord>()
-  #bytes = 0
-  #error: StoreError | undefined = undefined
-  #last: Effect.Effect<Version> = Effect.succeed(Number.POSITIVE_INFINITY)
-  readonly #updated = Latch.makeUnsafe()
-  readonly #hasRoom = Latch.makeUnsafe(true)
+  private changes = new Map<Key, BackupRecord>()
+  private bytes = 0
+  private error: StoreError | undefined = undefined
+  private last: Effect.Effect<Version> = Effect.succeed(Number.POSITIVE_INFINITY)
+  private readonly updated = Latch.makeUnsafe()
+  private readonly hasRoom = Latch.makeUnsafe(true)
 
   constructor(version: Version) {
     this.version = version
@@ -73,51 +73,51 @@ export class ChangeBuffer {
 
   follow(backend: Backend["Service"]): Effect.Effect<void> {
     const changes = backend.changes({ from: this.version, ranges: [allKeys], values: true, progress: true })
-    return Stream.runForEachArray(changes, (some) => Effect.flatMap(this.#last, (last) => this.#add(some, last))).pipe(
+    return Stream.runForEachArray(changes, (some) => Effect.flatMap(this.last, (last) => this.add(some, last))).pipe(
       Effect.catch((error) => {
-        this.#error = error
-        return Effect.asVoid(this.#updated.open)
+        this.error = error
+        return Effect.asVoid(this.updated.open)
       })
     )
   }
 
   /** Accepts no further change until `last` is known, and none after that version. */
   endAt(last: Effect.Effect<Version>): void {
-    this.#last = last
+    this.last = last
   }
 
-  #add(changes: ReadonlyArray<Change>, last: Version): Effect.Effect<void, StoreError> {
+  private add(changes: ReadonlyArray<Change>, last: Version): Effect.Effect<void, StoreError> {
     for (const change of changes) {
       if (this.version >= last) break
       if (change._tag === "Gap") return Effect.fail(change.reason === "epoch" ? newEpoch : fellBehind)
       for (const { after, key } of change._tag === "Commit" && change.version <= last ? change.changes : []) {
-        const [older, record] = [this.#changes.get(key), { key, value: after?.value }]
-        this.#bytes += bytesOf(record) + (older === undefined ? overheadBytes : -bytesOf(older))
-        this.#changes.set(key, record)
+        const [older, record] = [this.changes.get(key), { key, value: after?.value }]
+        this.bytes += bytesOf(record) + (older === undefined ? overheadBytes : -bytesOf(older))
+        this.changes.set(key, record)
       }
       this.version = change.version
     }
-    if (this.#bytes > maxBufferedBytes) this.#hasRoom.closeUnsafe()
-    this.#updated.openUnsafe()
-    return this.#hasRoom.await
+    if (this.bytes > maxBufferedBytes) this.hasRoom.closeUnsafe()
+    this.updated.openUnsafe()
+    return this.hasRoom.await
   }
 
   /** Waits until the changes up to `version` have come, or the buffer is full. */
   waitFor(version: Version): Effect.Effect<void, StoreError> {
     return Effect.suspend(() => {
-      if (this.version >= version || this.#bytes > maxBufferedBytes) return Effect.void
-      if (this.#error !== undefined) return Effect.fail(this.#error)
-      this.#updated.closeUnsafe()
-      return Effect.andThen(this.#updated.await, this.waitFor(version))
+      if (this.version >= version || this.bytes > maxBufferedBytes) return Effect.void
+      if (this.error !== undefined) return Effect.fail(this.error)
+      this.updated.closeUnsafe()
+      return Effect.andThen(this.updated.await, this.waitFor(version))
     })
   }
 
   /** Returns the changes of the keys before `end`, and the version that they reach. Forgets all changes. */
   take(end: Key = allKeys.end): { readonly records: ReadonlyArray<BackupRecord>; readonly version: Version } {
-    const taken = { records: [...this.#changes.values()].filter(({ key }) => key < end), version: this.version }
-    this.#changes = new Map()
-    this.#bytes = 0
-    this.#hasRoom.openUnsafe()
+    const taken = { records: [...this.changes.values()].filter(({ key }) => key < end), version: this.version }
+    this.changes = new Map()
+    this.bytes = 0
+    this.hasRoom.openUnsafe()
     return taken
   }
 }

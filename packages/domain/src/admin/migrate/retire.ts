@@ -35,53 +35,53 @@ const isComplete = (result: Result.Result<boolean, StoreError>): boolean => Resu
 
 /** This step of one call of `migrate`. */
 export class Retirement {
-  readonly #base: Collection<any>
-  readonly #opening: Opening<any>
-  readonly #valuesPerStep: number
+  private readonly base: Collection<any>
+  private readonly opening: Opening<any>
+  private readonly valuesPerStep: number
   /**
    * The schemas that no value has needed so far, by their *tags*: the numbers by which stored values name their schema
    * (`ValuePlaces`).
    */
-  readonly #unneeded = new Map<number, Retirable>()
-  #renumbered = 0
+  private readonly unneeded = new Map<number, Retirable>()
+  private renumbered = 0
 
   constructor(base: Collection<any>, valuesPerStep: number) {
-    this.#base = base
-    this.#opening = base.registration.openingTo("retire")
-    this.#valuesPerStep = valuesPerStep
+    this.base = base
+    this.opening = base.registration.openingTo("retire")
+    this.valuesPerStep = valuesPerStep
   }
 
   /** Returns how many values have got another schema number. */
   get run(): Work<number> {
-    const { registration, store } = this.#base
+    const { registration, store } = this.base
     return Effect.gen({ self: this }, function* () {
-      yield* this.#withoutOpening((tx) => this.#forgetReaders(tx))
-      for (const each of yield* this.#withoutOpening((tx) => registration.retirable(tx)))
-        this.#unneeded.set(registration.places.tagOf(each.record), each)
-      if (this.#unneeded.size === 0) return 0
-      yield* this.#opening.open
+      yield* this.withoutOpening((tx) => this.forgetReaders(tx))
+      for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx)))
+        this.unneeded.set(registration.places.tagOf(each.record), each)
+      if (this.unneeded.size === 0) return 0
+      yield* this.opening.open
       const forEachPage = (step: (items: ReadonlyArray<Item>) => Work<void>) =>
-        despiteOutages(store, Stream.runForEach(this.#candidates, step))
-      yield* forEachPage((items) => this.#survey(items))
-      if (this.#unneeded.size === 0) return 0
-      const revision = yield* this.#withoutOpening((tx) => this.#mark(tx))
-      yield* forEachPage((items) => this.#renumber(items.map(({ key }) => key)))
-      yield* this.#keepThoseWithValues
-      yield* this.#withoutOpening((tx) => this.#retire(tx, revision))
-      return this.#renumbered
+        despiteOutages(store, Stream.runForEach(this.candidates, step))
+      yield* forEachPage((items) => this.survey(items))
+      if (this.unneeded.size === 0) return 0
+      const revision = yield* this.withoutOpening((tx) => this.mark(tx))
+      yield* forEachPage((items) => this.renumber(items.map(({ key }) => key)))
+      yield* this.keepThoseWithValues
+      yield* this.withoutOpening((tx) => this.retire(tx, revision))
+      return this.renumbered
     })
   }
 
-  #withoutOpening<A>(run: (tx: TxView) => A): Work<A> {
-    return Operation.make(this.#base.store, `${this.#base.name}.migrate`, run)
+  private withoutOpening<A>(run: (tx: TxView) => A): Work<A> {
+    return Operation.make(this.base.store, `${this.base.name}.migrate`, run)
   }
 
   /**
    * Forgets that later releases have read this Schema's values through a migration. After a rollback, that record would refuse
    * a release that makes their new field optional. The record stays if nothing else shows that the values need the migration.
    */
-  #forgetReaders(tx: TxView): void {
-    const { registration } = this.#base
+  private forgetReaders(tx: TxView): void {
+    const { registration } = this.base
     const { history } = registration.readStored(tx)
     const own = registration.description.value
     if (own === undefined || registration.isAdopted) return
@@ -91,50 +91,50 @@ export class Retirement {
     if (readThrough.length < history.readThrough.length) registration.writeHistory(tx, { ...history, readThrough })
   }
 
-  #tagIn(item: Item): number {
-    return this.#base.registration.places.tagIn(item)
+  private tagIn(item: Item): number {
+    return this.base.registration.places.tagIn(item)
   }
 
   /** The values of the schemas that may still be retired. */
-  get #candidates(): Stream.Stream<ReadonlyArray<Item>, StoreError, any> {
-    return pagesOf(this.#base).pipe(
-      Stream.takeWhile(() => this.#unneeded.size > 0),
-      Stream.map((items) => items.filter((item) => this.#unneeded.has(this.#tagIn(item)))),
+  private get candidates(): Stream.Stream<ReadonlyArray<Item>, StoreError, any> {
+    return pagesOf(this.base).pipe(
+      Stream.takeWhile(() => this.unneeded.size > 0),
+      Stream.map((items) => items.filter((item) => this.unneeded.has(this.tagIn(item)))),
       Stream.filter((items) => items.length > 0)
     )
   }
 
   /** Returns those of some values that may get this process's schema number. */
-  #movable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
-    if (this.#base.registration.fenceIn(tx.store).refusal !== undefined) return []
-    const shared = items.filter((item) => this.#unneeded.get(this.#tagIn(item))?.reading !== undefined)
-    const results = examineAll(this.#base, tx, shared)
+  private movable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
+    if (this.base.registration.fenceIn(tx.store).refusal !== undefined) return []
+    const shared = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
+    const results = examineAll(this.base, tx, shared)
     return shared.filter((_, i) => isComplete(results[i]!))
   }
 
-  /** The first pass, which writes nothing. Takes a schema out of `#unneeded` if one of these values needs it. */
-  #survey(items: ReadonlyArray<Item>): Work<void> {
-    const found = this.#base.operation("migrate", (tx) => new Set(this.#movable(tx, items)), this.#opening)
+  /** The first pass, which writes nothing. Takes a schema out of `unneeded` if one of these values needs it. */
+  private survey(items: ReadonlyArray<Item>): Work<void> {
+    const found = this.base.operation("migrate", (tx) => new Set(this.movable(tx, items)), this.opening)
     return Effect.map(found, (movable) => {
-      for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.#tagIn(item))) {
+      for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.tagIn(item))) {
         // A value needs a schema that this release does not fit. So this release can't use the collection, and must
         // retire nothing.
-        if (this.#unneeded.get(tag)?.isBlocking === true) this.#unneeded.clear()
-        this.#unneeded.delete(tag)
+        if (this.unneeded.get(tag)?.isBlocking === true) this.unneeded.clear()
+        this.unneeded.delete(tag)
       }
     })
   }
 
-  get #numbers(): ReadonlyArray<number> {
-    return Array.from(this.#unneeded.values(), ({ record }) => record.number)
+  private get numbers(): ReadonlyArray<number> {
+    return Array.from(this.unneeded.values(), ({ record }) => record.number)
   }
 
   /** Returns the revision that begins. The marks of another call of `migrate` stay, so that both can finish. */
-  #mark(tx: TxView): number {
-    const { name, registration } = this.#base
+  private mark(tx: TxView): number {
+    const { name, registration } = this.base
     const { history } = registration.readStored(tx)
     const revision = raiseRevision(tx, name)
-    const added = this.#numbers
+    const added = this.numbers
       .filter((number) => !history.retiring.some((each) => each.number === number))
       .map((number) => ({ number, revision }))
     registration.writeHistory(tx, { ...history, retiring: [...history.retiring, ...added] })
@@ -142,44 +142,44 @@ export class Retirement {
   }
 
   /** The second pass: gives these values this process's schema number, in short transactions. */
-  #renumber(keys: Array<Key>): Work<void> {
-    const step = inSmallSteps(this.#valuesPerStep, (limit) =>
-      this.#base.operation("migrate", (tx) => ({ limit, count: this.#step(tx, keys.slice(0, limit)) }), this.#opening)
+  private renumber(keys: Array<Key>): Work<void> {
+    const step = inSmallSteps(this.valuesPerStep, (limit) =>
+      this.base.operation("migrate", (tx) => ({ limit, count: this.step(tx, keys.slice(0, limit)) }), this.opening)
     )
     return Effect.gen({ self: this }, function* () {
       while (keys.length > 0) {
         const { count, limit } = yield* thenPause(step)
-        this.#renumbered += count
+        this.renumbered += count
         keys.splice(0, limit)
       }
     })
   }
 
-  #step(tx: TxView, keys: ReadonlyArray<Key>): number {
+  private step(tx: TxView, keys: ReadonlyArray<Key>): number {
     tx.prefetch(keys, [])
     const current = keys.flatMap((key) => {
       const value = tx.get(key)
       return value === undefined ? [] : [{ key, value }]
     })
-    const items = this.#movable(tx, current)
+    const items = this.movable(tx, current)
     const own = new Set(keys)
     evictAtEnd(tx, (key) => own.has(key))
     if (items.length === 0) return 0
-    this.#base.prepareRewrite(tx, items)()
-    tx.add(this.#base.migratedKey, 1)
+    this.base.prepareRewrite(tx, items)()
+    tx.add(this.base.migratedKey, 1)
     return items.length
   }
 
   /**
-   * Takes the schemas that still have a value out of `#unneeded`. Reads the collection as of one version, because an
+   * Takes the schemas that still have a value out of `unneeded`. Reads the collection as of one version, because an
    * item of a queue may have moved to a key that the earlier passes had read already.
    */
-  get #keepThoseWithValues(): Work<void> {
+  private get keepThoseWithValues(): Work<void> {
     return Effect.gen({ self: this }, function* () {
-      const { engine }: StoreShape = yield* this.#base.store
+      const { engine }: StoreShape = yield* this.base.store
       const options = { name: "Migrations.migrate", backend: engine.patient, past: engine.past }
-      yield* Stream.runForEach(scan(yield* spansOf(this.#base), options), ({ entries }) => {
-        for (const { cell, key } of entries) this.#unneeded.delete(this.#tagIn({ key, value: cell.value }))
+      yield* Stream.runForEach(scan(yield* spansOf(this.base), options), ({ entries }) => {
+        for (const { cell, key } of entries) this.unneeded.delete(this.tagIn({ key, value: cell.value }))
         return Effect.yieldNow
       })
     })
@@ -189,15 +189,15 @@ export class Retirement {
    * Retires the unneeded schemas that have kept their mark since `revision`. A later mark is another call's. A process
    * may have written under that schema after this call's scan, so the schema stays.
    */
-  #retire(tx: TxView, revision: number): void {
-    const { migratedKey, registration } = this.#base
+  private retire(tx: TxView, revision: number): void {
+    const { migratedKey, registration } = this.base
     const { history } = registration.readStored(tx)
-    const done = history.retiring.filter((each) => each.revision <= revision && this.#numbers.includes(each.number))
+    const done = history.retiring.filter((each) => each.revision <= revision && this.numbers.includes(each.number))
     registration.writeHistory(tx, {
       ...history,
       retired: [...new Set([...history.retired, ...done.map(({ number }) => number)])],
       retiring: history.retiring.filter((each) => !done.includes(each))
     })
-    if (this.#renumbered > 0) tx.delete(migratedKey)
+    if (this.renumbered > 0) tx.delete(migratedKey)
   }
 }

@@ -65,18 +65,18 @@ export const liftFence = (base: Collection<any>): Effect.Effect<void, StoreError
 
 /** One call of `migrate`. */
 export class Rewriter<E, R> {
-  readonly #base: Collection<any>
-  readonly #opening: Opening<any>
-  readonly #valuesPerStep: number
-  readonly #onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
+  private readonly base: Collection<any>
+  private readonly opening: Opening<any>
+  private readonly valuesPerStep: number
+  private readonly onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
   /**
    * For each *tag*, whether its values are to be rewritten. A tag is the number by which a stored value names its
    * schema (`ValuePlaces`). A cell that is no value has the tag 0.
    */
-  readonly #isOld = new Map<number, boolean>([[0, false]])
-  readonly #failures = new Map<Key, StoreError>()
-  #rewritten: number
-  #scanned: number
+  private readonly isOld = new Map<number, boolean>([[0, false]])
+  private readonly failures = new Map<Key, StoreError>()
+  private rewritten: number
+  private scanned: number
 
   /** `before` has the counts of the earlier work of this call. */
   constructor(
@@ -85,50 +85,50 @@ export class Rewriter<E, R> {
     onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>,
     before: MigrateProgress
   ) {
-    this.#rewritten = before.rewritten
-    this.#scanned = before.scanned
-    this.#base = base
-    this.#opening = base.registration.openingTo("migrate")
-    this.#valuesPerStep = valuesPerStep
-    this.#onProgress = onProgress
+    this.rewritten = before.rewritten
+    this.scanned = before.scanned
+    this.base = base
+    this.opening = base.registration.openingTo("migrate")
+    this.valuesPerStep = valuesPerStep
+    this.onProgress = onProgress
   }
 
-  get #progress(): MigrateProgress {
-    return { collection: this.#base.name, rewritten: this.#rewritten, scanned: this.#scanned }
+  private get progress(): MigrateProgress {
+    return { collection: this.base.name, rewritten: this.rewritten, scanned: this.scanned }
   }
 
-  #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+  private operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     // The indexes of a map have an opening of their own, which must come before any write.
-    const { opening, registration } = this.#base
-    return this.#base.operation("migrate", run, opening === registration ? this.#opening : opening)
+    const { opening, registration } = this.base
+    return this.base.operation("migrate", run, opening === registration ? this.opening : opening)
   }
 
   get run(): Effect.Effect<MigrateProgress, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      yield* this.#opening.open
-      const begun = yield* this.#operation((tx) => ({ retiring: this.#begin(tx), toFence: this.#toFence(tx) }))
+      yield* this.opening.open
+      const begun = yield* this.operation((tx) => ({ retiring: this.begin(tx), toFence: this.toFence(tx) }))
       const { retiring } = begun
-      if (retiring === undefined) return this.#progress
+      if (retiring === undefined) return this.progress
       for (let pass = 1; ; pass++) {
-        const first = yield* this.#findFirstOld
+        const first = yield* this.findFirstOld
         if (Option.isSome(first)) {
-          if (pass > maxPasses) return yield* stillWritten(this.#base.name, first.value)
-          yield* this.#rewriteFrom(first.value)
-          if (this.#failures.size > 0) return yield* this.#failed()
+          if (pass > maxPasses) return yield* stillWritten(this.base.name, first.value)
+          yield* this.rewriteFrom(first.value)
+          if (this.failures.size > 0) return yield* this.failed()
         }
         // The fence comes after the first pass, so that a migration which fails for some values stops no process. Only
         // a pass that began behind the fence proves that no old value is left.
-        const wasOpen = (yield* this.#operation((tx) => this.#fenceOff(tx))) || (pass === 1 && begun.toFence.length > 0)
+        const wasOpen = (yield* this.operation((tx) => this.fenceOff(tx))) || (pass === 1 && begun.toFence.length > 0)
         if (Option.isNone(first) && !wasOpen) break
       }
-      yield* this.#operation((tx) => {
-        const { migratedKey, registration } = this.#base
+      yield* this.operation((tx) => {
+        const { migratedKey, registration } = this.base
         const { history } = registration.readStored(tx)
         const retired = [...new Set([...history.retired, ...retiring])]
         if (retired.length > history.retired.length) registration.writeHistory(tx, { ...history, retired })
-        if (this.#rewritten > 0) tx.delete(migratedKey)
+        if (this.rewritten > 0) tx.delete(migratedKey)
       })
-      return this.#progress
+      return this.progress
     })
   }
 
@@ -136,28 +136,28 @@ export class Rewriter<E, R> {
    * Returns the schemas to retire, or `undefined` if there can be no old values. A schema that is retired already is
    * not among them. If that schema is in use again at the end, an old process has started meanwhile.
    */
-  #begin(tx: TxView): ReadonlyArray<number> | undefined {
-    const { history, records } = this.#base.registration.readStored(tx)
+  private begin(tx: TxView): ReadonlyArray<number> | undefined {
+    const { history, records } = this.base.registration.readStored(tx)
     const others = records.filter(
-      ({ number, text }) => text !== this.#base.registration.text && this.#isOldSchema(tx, number)
+      ({ number, text }) => text !== this.base.registration.text && this.isOldSchema(tx, number)
     )
     if (others.length === 0) return undefined
     const numbers = others
       .map(({ number }) => number)
       .filter((number) => !history.dropped.includes(number) && !history.retired.includes(number))
-    if (numbers.length > 0) this.#base.values.registerSchema(tx)
+    if (numbers.length > 0) this.base.values.registerSchema(tx)
     return numbers
   }
 
   /** Whether the values of a schema have a migration, which may be one back, or lack theirs. */
-  #isOldSchema(tx: TxView, number: number): boolean {
-    const reading = this.#base.values.readingOf(tx, number)
+  private isOldSchema(tx: TxView, number: number): boolean {
+    const reading = this.base.values.readingOf(tx, number)
     return reading?.how === "migrate" || (reading?.how === "refuse" && !reading.isNewer)
   }
 
   /** Returns the old schemas that are not fenced off yet. A retired one counts only if a migration leads from it. */
-  #toFence(tx: TxView): ReadonlyArray<number> {
-    const { registration, values } = this.#base
+  private toFence(tx: TxView): ReadonlyArray<number> {
+    const { registration, values } = this.base
     const { history, records } = registration.readStored(tx)
     return records
       .map(({ number }) => number)
@@ -165,15 +165,15 @@ export class Rewriter<E, R> {
       .filter((number) =>
         history.retired.includes(number)
           ? values.readingOf(tx, number)?.how === "migrate"
-          : this.#isOldSchema(tx, number)
+          : this.isOldSchema(tx, number)
       )
   }
 
   /** Forbids writes under the old schemas. Returns whether any were still allowed. */
-  #fenceOff(tx: TxView): boolean {
-    const numbers = this.#toFence(tx)
+  private fenceOff(tx: TxView): boolean {
+    const numbers = this.toFence(tx)
     if (numbers.length === 0) return false
-    const { name, registration, values } = this.#base
+    const { name, registration, values } = this.base
     const to = values.registerSchema(tx)
     const revision = raiseRevision(tx, name)
     const { history } = registration.readStored(tx)
@@ -186,62 +186,62 @@ export class Rewriter<E, R> {
   }
 
   /** Returns the keys of the old values among some cells. */
-  #oldAmong(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Key>, StoreError | E, any> {
+  private oldAmong(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { registration } = this.#base
+      const { registration } = this.base
       const tags = entries.map(({ cell, key }) => registration.places.tagIn({ key, value: cell.value }))
       for (const tag of new Set(tags)) {
-        if (this.#isOld.has(tag)) continue
-        const isOld = this.#operation((tx) => {
+        if (this.isOld.has(tag)) continue
+        const isOld = this.operation((tx) => {
           const number = registration.schemaWithTag(tx, tag)?.number
           // A value without a stored schema fails when it is rewritten, and the error names it.
-          return number === undefined || this.#isOldSchema(tx, number)
+          return number === undefined || this.isOldSchema(tx, number)
         })
-        this.#isOld.set(tag, yield* isOld)
+        this.isOld.set(tag, yield* isOld)
       }
-      this.#scanned += tags.filter((tag) => tag !== 0).length
-      yield* this.#onProgress(this.#progress)
-      return entries.filter((_, i) => this.#isOld.get(tags[i]!)).map(({ key }) => key)
+      this.scanned += tags.filter((tag) => tag !== 0).length
+      yield* this.onProgress(this.progress)
+      return entries.filter((_, i) => this.isOld.get(tags[i]!)).map(({ key }) => key)
     })
   }
 
   /** Reads the collection as of one version, up to its first old value. */
-  get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
+  private get findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { engine }: StoreShape = yield* this.#base.store
-      const spans = yield* spansOf(this.#base)
+      const { engine }: StoreShape = yield* this.base.store
+      const spans = yield* spansOf(this.base)
       const first = yield* scan(spans, { name: "Migrations.migrate", backend: engine.patient, past: engine.past }).pipe(
-        Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
+        Stream.mapEffect(({ entries }) => Effect.tap(this.oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
       )
       // An old value may have moved to a new place before the scan began.
-      return Option.isNone(first) && (yield* spansOf(this.#base)).length > spans.length
-        ? yield* this.#findFirstOld
+      return Option.isNone(first) && (yield* spansOf(this.base)).length > spans.length
+        ? yield* this.findFirstOld
         : first
     })
   }
 
-  #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
+  private rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const spans = yield* spansOf(this.#base)
+      const spans = yield* spansOf(this.base)
       const at = spans.findIndex(({ end, start }) => start <= first && first < end)
       for (const [i, { end, start }] of spans.entries())
-        if (i >= at) yield* this.#rewriteSpan(i === at ? first : start, end)
+        if (i >= at) yield* this.rewriteSpan(i === at ? first : start, end)
     })
   }
 
-  #rewriteSpan(first: Key, end: Key): Effect.Effect<void, StoreError | E, any> {
+  private rewriteSpan(first: Key, end: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
       for (let start: Key | undefined = first; start !== undefined;) {
         const page: Effect.Success<ReturnType<typeof readPage>> = yield* despiteOutages(
-          this.#base.store,
-          readPage(this.#base.store, { start, end })
+          this.base.store,
+          readPage(this.base.store, { start, end })
         )
-        const keys = yield* this.#oldAmong(page.entries)
-        for (let i = 0; i < keys.length; i += this.#valuesPerStep) {
-          yield* this.#rewrite(keys.slice(i, i + this.#valuesPerStep))
-          yield* this.#onProgress(this.#progress)
+        const keys = yield* this.oldAmong(page.entries)
+        for (let i = 0; i < keys.length; i += this.valuesPerStep) {
+          yield* this.rewrite(keys.slice(i, i + this.valuesPerStep))
+          yield* this.onProgress(this.progress)
         }
         start = page.next
       }
@@ -249,22 +249,22 @@ export class Rewriter<E, R> {
   }
 
   /** Rewrites some values in one transaction. After a conflict or an error, tries each half of them. */
-  #rewrite(keys: ReadonlyArray<Key>): Effect.Effect<void, StoreError, any> {
+  private rewrite(keys: ReadonlyArray<Key>): Effect.Effect<void, StoreError, any> {
     const step = transactWith(
-      this.#operation((tx) => this.#step(tx, keys)),
-      { ...oneAttempt, store: this.#base.store }
+      this.operation((tx) => this.step(tx, keys)),
+      { ...oneAttempt, store: this.base.store }
     )
     return Effect.matchEffect(thenPause(step), {
-      onSuccess: (count) => Effect.sync(() => void (this.#rewritten += count)),
+      onSuccess: (count) => Effect.sync(() => void (this.rewritten += count)),
       onFailure: (error) => {
         if (error._tag === "StoreError" && !valueErrors.includes(error.reason._tag)) return Effect.fail(error)
         const half = Math.ceil(keys.length / 2)
-        if (keys.length > 1) return Effect.andThen(this.#rewrite(keys.slice(0, half)), this.#rewrite(keys.slice(half)))
+        if (keys.length > 1) return Effect.andThen(this.rewrite(keys.slice(0, half)), this.rewrite(keys.slice(half)))
         // This is a conflict on one key. The other writer has probably stored the value under the new schema. If not,
         // the next pass finds it.
         if (error._tag !== "StoreError") return Effect.void
-        this.#failures.set(keys[0]!, error)
-        return this.#failures.size < maxFailures ? Effect.void : Effect.fail(this.#failed())
+        this.failures.set(keys[0]!, error)
+        return this.failures.size < maxFailures ? Effect.void : Effect.fail(this.failed())
       }
     })
   }
@@ -273,27 +273,27 @@ export class Rewriter<E, R> {
    * Rewrites those of the values that are still old, and returns how many. Reads single keys, not their range, so it
    * does not conflict with new entries between them.
    */
-  #step(tx: TxView, keys: ReadonlyArray<Key>): number {
+  private step(tx: TxView, keys: ReadonlyArray<Key>): number {
     tx.prefetch(keys, [])
-    const { places } = this.#base.registration
+    const { places } = this.base.registration
     const old = keys.flatMap((key) => {
       const value = tx.get(key)
-      return value !== undefined && this.#isOld.get(places.tagIn({ key, value })) === true ? [{ key, value }] : []
+      return value !== undefined && this.isOld.get(places.tagIn({ key, value })) === true ? [{ key, value }] : []
     })
     const own = new Set(keys)
     evictAtEnd(tx, (key) => own.has(key))
     if (old.length === 0) return 0
-    this.#base.prepareRewrite(tx, old)()
-    tx.add(this.#base.migratedKey, 1)
+    this.base.prepareRewrite(tx, old)()
+    tx.add(this.base.migratedKey, 1)
     return old.length
   }
 
-  #failed(): StoreError {
-    const [key, { reason }] = [...this.#failures][0]!
-    const keys = [...this.#failures.keys()].slice(0, 10).map((each) => formatEntry(each))
-    const count = this.#failures.size < maxFailures ? String(this.#failures.size) : `${maxFailures} or more`
+  private failed(): StoreError {
+    const [key, { reason }] = [...this.failures][0]!
+    const keys = [...this.failures.keys()].slice(0, 10).map((each) => formatEntry(each))
+    const count = this.failures.size < maxFailures ? String(this.failures.size) : `${maxFailures} or more`
     const message =
-      `The migration of ${JSON.stringify(this.#base.name)} is not finished: ${count} of its values could not be rewritten, first ${keys.join(", ")}. ` +
+      `The migration of ${JSON.stringify(this.base.name)} is not finished: ${count} of its values could not be rewritten, first ${keys.join(", ")}. ` +
       `They are unchanged. Correct the migration, or overwrite or remove them, and run it again. The first error was ${reason._tag}: ${reason.message}`
     return undecodable(message, { key: format(key) })
   }

@@ -66,11 +66,11 @@ export const copy = (source: Source, target: Target, onCells: OnCells): Effect.E
   }).pipe(Effect.mapError(reworded))
 
 export class Mirror {
-  readonly #source: Source
-  readonly #target: Target
-  readonly #changes: ChangeBuffer
+  private readonly source: Source
+  private readonly target: Target
+  private readonly changes: ChangeBuffer
   /** The target shows the store as it was at this version. */
-  #version: Version
+  private version: Version
 
   /** Follows the commits after those that `copy` has copied, until the scope closes. */
   static readonly make = Effect.fnUntraced(function* (source: Source, target: Target, version: Version) {
@@ -81,22 +81,22 @@ export class Mirror {
   })
 
   private constructor(source: Source, target: Target, changes: ChangeBuffer) {
-    this.#source = source
-    this.#target = target
-    this.#changes = changes
-    this.#version = changes.version
+    this.source = source
+    this.target = target
+    this.changes = changes
+    this.version = changes.version
   }
 
   /** Copies the commits up to `version` at least. Returns the keys that they have changed. */
   advanceTo(version: Version): Effect.Effect<ReadonlySet<Key>, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const changed = new Set<Key>()
-      while (this.#version < version) {
-        yield* Effect.mapError(this.#changes.waitFor(version), reworded)
-        const taken = this.#changes.take()
-        yield* write(this.#target, taken.records)
+      while (this.version < version) {
+        yield* Effect.mapError(this.changes.waitFor(version), reworded)
+        const taken = this.changes.take()
+        yield* write(this.target, taken.records)
         for (const { key } of taken.records) changed.add(key)
-        this.#version = taken.version
+        this.version = taken.version
       }
       return changed
     })
@@ -104,7 +104,7 @@ export class Mirror {
 
   /** Copies the commits so far. */
   get catchUp(): Effect.Effect<ReadonlySet<Key>, StoreError> {
-    return Effect.flatMap(this.#source.confirm, (version) => this.advanceTo(version))
+    return Effect.flatMap(this.source.confirm, (version) => this.advanceTo(version))
   }
 
   /** Runs `wait`, and goes on copying meanwhile. Otherwise the store could forget commits before they are copied. */
@@ -117,8 +117,8 @@ export class Mirror {
 
   /** Copies the rows that SQL has added, which are in no change stream. Later changes bring each page up to date. */
   get copyInbox(): Effect.Effect<void, StoreError> {
-    return this.#forEachPage(InboxCells.all, ({ records, version }) =>
-      Effect.andThen(write(this.#target, records), this.advanceTo(version))
+    return this.forEachPage(InboxCells.all, ({ records, version }) =>
+      Effect.andThen(write(this.target, records), this.advanceTo(version))
     )
   }
 
@@ -134,20 +134,20 @@ export class Mirror {
             else differing.set(key, value)
           }
         })
-      yield* forEachPage(this.#target.backend, page, readBack, { firstCells: page.records.length + changed.size + 1 })
+      yield* forEachPage(this.target.backend, page, readBack, { firstCells: page.records.length + changed.size + 1 })
       for (const key of differing.keys()) {
         if (changed.has(key) || key.startsWith(InboxCells.all.start)) continue
         // Another mover may have emptied the target.
-        yield* this.#source.confirm
+        yield* this.source.confirm
         const message = `The target of the move differs from the store at ${formatEntry(key)}. The store stays where it is. Check that nothing else writes to the target or evicts its keys, and run the move again`
         return yield* corrupt(message, { key: format(key) })
       }
       yield* onCells(page.records.length)
     })
-    return Effect.forEach(dataRanges, (range) => this.#forEachPage(range, comparePage), { discard: true })
+    return Effect.forEach(dataRanges, (range) => this.forEachPage(range, comparePage), { discard: true })
   }
 
-  #forEachPage(range: Range, use: (page: Page) => Effect.Effect<unknown, StoreError>) {
-    return forEachPage(this.#source.backend, range, use, { minVersion: () => this.#version })
+  private forEachPage(range: Range, use: (page: Page) => Effect.Effect<unknown, StoreError>) {
+    return forEachPage(this.source.backend, range, use, { minVersion: () => this.version })
   }
 }

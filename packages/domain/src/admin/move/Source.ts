@@ -31,23 +31,23 @@ export class Source {
   fenceVersion: Version = 0
   /** The store's version at that time. It is the base of the next commit, which so fails in a new epoch. */
   version: Version = 0
-  readonly #writer: DirectWriter
+  private readonly writer: DirectWriter
 
   constructor(backend: Backend["Service"], writer: DirectWriter) {
     this.backend = backend
-    this.#writer = writer
+    this.writer = writer
   }
 
   get mover(): string {
-    return this.#writer.client
+    return this.writer.client
   }
 
-  get #read() {
+  private get read() {
     return this.backend.read({ keys: [Cells.fence], ranges: [] })
   }
 
   get refresh(): Effect.Effect<Cells.Fence | undefined, StoreError> {
-    return Effect.map(this.#read, ({ cells: [cell], version }) => {
+    return Effect.map(this.read, ({ cells: [cell], version }) => {
       this.version = version
       this.fenceVersion = cell?.version ?? 0
       return (this.fence = Cells.fenceOf(cell))
@@ -57,7 +57,7 @@ export class Source {
   /** Returns the store's version. Fails if the fence or the epoch has changed. */
   get confirm(): Effect.Effect<Version, StoreError> {
     // A server that answers reads from its own replica may be behind, so this reads until it has caught up.
-    const read = Effect.repeat(this.#read, { until: ({ version }) => version >= this.version })
+    const read = Effect.repeat(this.read, { until: ({ version }) => version >= this.version })
     return Effect.flatMap(read, ({ cells: [cell], version }) => {
       const isSame = (cell?.version ?? 0) === this.fenceVersion && epochOf(version) === epochOf(this.version)
       return isSame ? Effect.succeed((this.version = version)) : Effect.fail(overtaken())
@@ -66,7 +66,7 @@ export class Source {
 
   /** Fails if a failover has lost the fence. The old place then takes writes again, so the target must stay closed. */
   get confirmFence(): Effect.Effect<void, StoreError> {
-    return Effect.flatMap(this.#read, ({ cells: [cell] }) =>
+    return Effect.flatMap(this.read, ({ cells: [cell] }) =>
       cell?.version === this.fenceVersion ? Effect.void : Effect.fail(overtaken())
     )
   }
@@ -86,7 +86,7 @@ export class Source {
   takeOver(name: string): Effect.Effect<void, StoreError> {
     const { fence, mover } = this
     const idle: Cells.Fence = { move: fence?.move ?? mover, mover, name, state: "idle" }
-    return Effect.andThen(this.#set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.tellSql)
+    return Effect.andThen(this.set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.tellSql)
   }
 
   /**
@@ -102,35 +102,35 @@ export class Source {
    * copied, so the target would serve a half restored store.
    */
   enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
-    return this.#set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
+    return this.set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
   }
 
   get closeInbox(): Effect.Effect<void, StoreError> {
-    return this.#commit([{ _tag: "Set", key: Cells.sqlFence, value: fromCounter(1) }])
+    return this.commit([{ _tag: "Set", key: Cells.sqlFence, value: fromCounter(1) }])
   }
 
   /** Removes the last trace of an idle move. */
   get forget(): Effect.Effect<void, StoreError> {
-    return this.#commit([{ _tag: "Delete", key: Cells.fence }])
+    return this.commit([{ _tag: "Delete", key: Cells.fence }])
   }
 
-  #set(
+  private set(
     fence: Cells.Fence,
     others: ReadonlyArray<Write>,
     checks?: ReadonlyArray<ReadCheck>
   ): Effect.Effect<void, StoreError> {
     const set: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
-    return Effect.map(this.#commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
+    return Effect.map(this.commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
       this.fence = fence
       this.fenceVersion = this.version
     })
   }
 
-  #commit(writes: ReadonlyArray<Write>, checks: ReadonlyArray<ReadCheck> = []): Effect.Effect<void, StoreError> {
+  private commit(writes: ReadonlyArray<Write>, checks: ReadonlyArray<ReadCheck> = []): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const reads = [{ key: Cells.fence, version: this.fenceVersion }]
       this.version =
-        (yield* this.#writer.commit({ base: this.version, reads: [...reads, ...checks], writes })) ??
+        (yield* this.writer.commit({ base: this.version, reads: [...reads, ...checks], writes })) ??
         (yield* overtaken())
     })
   }

@@ -35,15 +35,15 @@ export class Target {
   checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
   /** If a store has left the inspected target, the mover that has taken it away. */
   leftBy: string | undefined
-  readonly #writer: DirectWriter
-  #markerVersion: Version = 0
-  #fenceVersion: Version = 0
+  private readonly writer: DirectWriter
+  private markerVersion: Version = 0
+  private fenceVersion: Version = 0
   /** The base of the next commit. If the target loses commits, it begins a new epoch, and that commit fails. */
-  #version: Version = 0
+  private version: Version = 0
 
   constructor(backend: Backend["Service"], writer: DirectWriter) {
     this.backend = backend
-    this.#writer = writer
+    this.writer = writer
   }
 
   /** Reads what the target has. The next commit fails if its marker or its fence changes. */
@@ -51,9 +51,9 @@ export class Target {
     const keys = [Cells.fence, restoreMarker, Cells.arrivalKey(mover)]
     const read = this.backend.read({ keys, ranges: [...firstCells, { ...Cells.arrivals, limit: 1 }] })
     return Effect.map(read, ({ cells: [fence, marker, arrival], ranges, version }) => {
-      this.#fenceVersion = fence?.version ?? 0
-      this.#markerVersion = marker?.version ?? 0
-      this.#version = version
+      this.fenceVersion = fence?.version ?? 0
+      this.markerVersion = marker?.version ?? 0
+      this.version = version
       this.leftBy = Cells.fenceOf(fence)?.mover
       return {
         fence: Cells.fenceOf(fence),
@@ -87,25 +87,25 @@ export class Target {
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       yield* source.confirm
-      const wasFree = this.#markerVersion === 0
-      yield* this.#mark(source.fence!, false)
+      const wasFree = this.markerVersion === 0
+      yield* this.mark(source.fence!, false)
       // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
       // could then use this target, so the mover checks again, and removes the marker itself.
       if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
       // Each copied cell gets a version above all of the source. Otherwise a saved version could match a newer value.
-      yield* this.#raiseEpoch(Math.max(source.version, this.#version))
-      for (const range of deletedRanges) yield* this.#clear(range)
+      yield* this.raiseEpoch(Math.max(source.version, this.version))
+      for (const range of deletedRanges) yield* this.clear(range)
     })
   }
 
-  #clear(range: Range): Effect.Effect<void, StoreError> {
+  private clear(range: Range): Effect.Effect<void, StoreError> {
     return forEachPage(this.backend, range, ({ records }) =>
       this.write(records.map(({ key }) => makeRecord(key, undefined)))
     )
   }
 
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    const steps = inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+    const steps = inSteps(records, this.backend.capabilities.limits, (group) => this.commit(group))
     return Effect.andThen(this.checkSizes(records), steps)
   }
 
@@ -121,11 +121,11 @@ export class Target {
     return Effect.andThen(
       forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
       Effect.flatMap(findStore(source.backend, [Cells.fence]), (found) => {
-        const epoch = epochOf(this.#version) + 1
+        const epoch = epochOf(this.version) + 1
         // No version of the old place is higher, even in the epoch that the handover begins there.
         const upTo = makeVersion(epoch - 1, maxNumber)
         const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
-        return this.#mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
+        return this.mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
       })
     )
   }
@@ -133,8 +133,8 @@ export class Target {
   /** Lets processes in, in an epoch above that of the copy and that of `above`. So all copied sessions are outdated. */
   open(arrivals: ReadonlyArray<BackupRecord>, above: Version): Effect.Effect<void, StoreError> {
     return Effect.andThen(
-      this.#raiseEpoch(Math.max(above, this.#markerVersion)),
-      this.#commit([
+      this.raiseEpoch(Math.max(above, this.markerVersion)),
+      this.commit([
         ...arrivals,
         ...[restoreMarker, Cells.fence, Cells.sqlFence].map((key) => ({ key, value: undefined }))
       ])
@@ -148,30 +148,30 @@ export class Target {
 
   /** Gives up a claimed target. */
   get release(): Effect.Effect<void, StoreError> {
-    return this.#commit([{ key: restoreMarker, value: undefined }])
+    return this.commit([{ key: restoreMarker, value: undefined }])
   }
 
-  #mark(
+  private mark(
     { move, mover }: Cells.Ids,
     isComplete: boolean,
     ...more: ReadonlyArray<BackupRecord>
   ): Effect.Effect<void, StoreError> {
-    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
-    return Effect.map(marked, () => void (this.#markerVersion = this.#version))
+    const marked = this.commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
+    return Effect.map(marked, () => void (this.markerVersion = this.version))
   }
 
-  #raiseEpoch(above: Version): Effect.Effect<void, StoreError> {
-    return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.#version = version))
+  private raiseEpoch(above: Version): Effect.Effect<void, StoreError> {
+    return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.version = version))
   }
 
   /** With `Effect.gen`, V8 would keep the records until a full collection (findings/node-generator-closure.sh). */
-  readonly #commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
+  private readonly commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
     const reads = [
-      { key: restoreMarker, version: this.#markerVersion },
-      { key: Cells.fence, version: this.#fenceVersion }
+      { key: restoreMarker, version: this.markerVersion },
+      { key: Cells.fence, version: this.fenceVersion }
     ]
-    const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
-    this.#version = version ?? (yield* overtaken())
+    const version = yield* this.writer.commit({ base: this.version, reads, writes: records.map(writeOf) })
+    this.version = version ?? (yield* overtaken())
   })
 }
 

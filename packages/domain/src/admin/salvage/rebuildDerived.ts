@@ -38,7 +38,7 @@ class Salvaged {
   readonly index: Key
   /** What the operator must know beyond the lost cells. */
   readonly notes = new Set<string>()
-  readonly #codecs = new Map<number, Codec<unknown>>()
+  private readonly codecs = new Map<number, Codec<unknown>>()
 
   constructor(cells: Cells, name: string) {
     this.cells = cells
@@ -83,9 +83,9 @@ class Salvaged {
     const stored = this.cells.get(recordKey(this.name, number))
     if (stored === undefined) return undefined
     const decoded = Result.try(() => {
-      if (!this.#codecs.has(number))
-        this.#codecs.set(number, new Codec(restoreSchema(descriptionIn(stored).value!, "bounded").schema))
-      return this.#codecs.get(number)!.decode(value, key)
+      if (!this.codecs.has(number))
+        this.codecs.set(number, new Codec(restoreSchema(descriptionIn(stored).value!, "bounded").schema))
+      return this.codecs.get(number)!.decode(value, key)
     })
     return Result.getOrUndefined(decoded)
   }

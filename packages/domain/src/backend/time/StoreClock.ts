@@ -28,16 +28,16 @@ export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
  * The estimate is an offset from the monotonic clock, so a jump of the process's own wall clock does not move it.
  */
 export class StoreClock {
-  readonly #own: Clock.Clock
-  readonly #isInTest: boolean
-  readonly #warn: (message: string) => void
-  readonly #isFollowedBy = new WeakMap<Clock.Clock, boolean>()
+  private readonly own: Clock.Clock
+  private readonly isInTest: boolean
+  private readonly warn: (message: string) => void
+  private readonly knownClocks = new WeakMap<Clock.Clock, boolean>()
   /** The store's time minus the monotonic time. */
-  #offset: number
+  private offset: number
   /** The process's wall time minus the monotonic time, and the monotonic time, both at the last response. */
-  #ownOffset: number
-  #observedMillis: number
-  #lastMillis = Number.NEGATIVE_INFINITY
+  private ownOffset: number
+  private observedMillis: number
+  private lastMillis = Number.NEGATIVE_INFINITY
   /** How far the process's clock was ahead at the last response, in milliseconds. `undefined` if it was about right. */
   skewMillis: number | undefined = undefined
 
@@ -52,32 +52,32 @@ export class StoreClock {
     })
 
   private constructor(own: Clock.Clock, warn: (skew: string) => void) {
-    this.#own = own
-    this.#isInTest = isTestClock(own)
-    this.#warn = warn
-    this.#observedMillis = this.mark()
-    this.#offset = this.#ownOffset = own.currentTimeMillisUnsafe() - this.#observedMillis
+    this.own = own
+    this.isInTest = isTestClock(own)
+    this.warn = warn
+    this.observedMillis = this.mark()
+    this.offset = this.ownOffset = own.currentTimeMillisUnsafe() - this.observedMillis
   }
 
   /** Returns the moment at which a call is sent, for `observe`. */
   mark(): number {
-    return monotonicMillis(this.#own)
+    return monotonicMillis(this.own)
   }
 
   /** Takes the time that the store has read after `mark`, in whole milliseconds since 1970. */
   observe(millis: number, mark: number): void {
-    if (this.#isInTest || !Number.isFinite(millis)) return
-    const now = (this.#observedMillis = this.mark())
-    this.#ownOffset = this.#own.currentTimeMillisUnsafe() - now
+    if (this.isInTest || !Number.isFinite(millis)) return
+    const now = (this.observedMillis = this.mark())
+    this.ownOffset = this.own.currentTimeMillisUnsafe() - now
     // The store has read its clock at some moment of the round trip, so the response only gives bounds. An estimate
     // within them stays. Otherwise the time would jitter with each slow response.
     const least = millis - now
     const most = millis + 1 - mark
-    const nearest = Math.min(most, Math.max(least, this.#offset))
-    this.#offset = Math.abs(nearest - this.#offset) > jumpMillis ? (least + most) / 2 : nearest
-    const isOff = this.#ownOffset > most + maxSkewMillis || this.#ownOffset < least - maxSkewMillis
-    this.skewMillis = isOff ? this.#ownOffset - this.#offset : undefined
-    if (isOff && isFirstWarning(this.#own, "store")) this.#warn(skewInWords(this.#ownOffset - this.#offset))
+    const nearest = Math.min(most, Math.max(least, this.offset))
+    this.offset = Math.abs(nearest - this.offset) > jumpMillis ? (least + most) / 2 : nearest
+    const isOff = this.ownOffset > most + maxSkewMillis || this.ownOffset < least - maxSkewMillis
+    this.skewMillis = isOff ? this.ownOffset - this.offset : undefined
+    if (isOff && isFirstWarning(this.own, "store")) this.warn(skewInWords(this.ownOffset - this.offset))
   }
 
   /**
@@ -85,23 +85,23 @@ export class StoreClock {
    * only shifts the wall time does, because it is what a machine with a wrong clock has.
    */
   isFollowedBy(clock: Clock.Clock): boolean {
-    if (clock === this.#own) return !this.#isInTest
-    let isFollowed = this.#isFollowedBy.get(clock)
+    if (clock === this.own) return !this.isInTest
+    let isFollowed = this.knownClocks.get(clock)
     if (isFollowed === undefined) {
-      const [before, given, after] = [this.#own, clock, this.#own].map((each) => each.monotonicTimeNanosUnsafe())
-      isFollowed = !isTestClock(clock) && !this.#isInTest && before! <= given! && given! <= after!
-      this.#isFollowedBy.set(clock, isFollowed)
+      const [before, given, after] = [this.own, clock, this.own].map((each) => each.monotonicTimeNanosUnsafe())
+      isFollowed = !isTestClock(clock) && !this.isInTest && before! <= given! && given! <= after!
+      this.knownClocks.set(clock, isFollowed)
     }
     return isFollowed
   }
 
   /** Returns the store's time, in whole milliseconds since 1970. */
   nowMillis(): number {
-    const estimate = Math.floor(this.mark() + this.#offset)
-    const own = this.#own.currentTimeMillisUnsafe()
+    const estimate = Math.floor(this.mark() + this.offset)
+    const own = this.own.currentTimeMillisUnsafe()
     const now = Math.abs(estimate - own) <= roundingMillis ? own : estimate
-    if (now > this.#lastMillis || now < this.#lastMillis - jumpMillis) this.#lastMillis = now
-    return this.#lastMillis
+    if (now > this.lastMillis || now < this.lastMillis - jumpMillis) this.lastMillis = now
+    return this.lastMillis
   }
 
   /**
@@ -109,12 +109,12 @@ export class StoreClock {
    * during which the monotonic clock stands still. Only the store can tell.
    */
   hasJumped(mark = this.mark()): boolean {
-    return Math.abs(this.#own.currentTimeMillisUnsafe() - mark - this.#ownOffset) > jumpMillis
+    return Math.abs(this.own.currentTimeMillisUnsafe() - mark - this.ownOffset) > jumpMillis
   }
 
   /** Whether the estimate needs a new response. */
   isInDoubt(): boolean {
     const mark = this.mark()
-    return this.hasJumped(mark) || mark - this.#observedMillis > maxAgeMillis
+    return this.hasJumped(mark) || mark - this.observedMillis > maxAgeMillis
   }
 }

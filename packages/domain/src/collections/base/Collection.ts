@@ -159,7 +159,7 @@ export class Collection<A> {
   readonly beforeChange: Hooks["beforeChange"]
   readonly beforeRemovals: Hooks["beforeRemovals"]
   readonly removal: Hooks["removal"]
-  readonly #hooks: Hooks
+  private readonly hooks: Hooks
 
   constructor(options: CollectionOptions<A>, hooks: Hooks = {}) {
     const { key, kind, name } = options
@@ -201,7 +201,7 @@ export class Collection<A> {
     this.beforeChange = hooks.beforeChange
     this.beforeRemovals = hooks.beforeRemovals
     this.removal = hooks.removal
-    this.#hooks = hooks
+    this.hooks = hooks
   }
 
   /** Whether the Schema of the values needs services or may suspend. */
@@ -227,7 +227,7 @@ export class Collection<A> {
     const { effects } = this.values
     if (effects !== undefined) return effects.operation(this.store, label, run, opening)
     const operation = Operation.make(this.store, label, run, opening, firstReads)
-    const { indexes } = this.#hooks
+    const { indexes } = this.hooks
     if (indexes === undefined) return operation
     const again = () => Effect.andThen(indexes.catchUp(), this.operation(label, run, opening))
     return Effect.catchIf(operation, (error) => error === outdatedIndex, again)
@@ -243,14 +243,14 @@ export class Collection<A> {
 
   /** For `Migrations.migrate`: encodes old values under the current schema. Returns a function that writes them. */
   prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
-    if (this.#hooks.prepareRewrite !== undefined) return this.#hooks.prepareRewrite(tx, items)
+    if (this.hooks.prepareRewrite !== undefined) return this.hooks.prepareRewrite(tx, items)
     const next = this.values.convertAll(items, ({ key, value }) => this.values.reencode(tx, value, key))
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
   /** For `Migrations.check` and `migrate`: makes the function that tests stored values in one transaction. */
   examiner(tx: TxView): Examiner {
-    return this.#hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
+    return this.hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
   }
 
   /**
@@ -300,14 +300,14 @@ export class Collection<A> {
     by?: ChangedBy,
     beforeChange = this.beforeChange
   ): void {
-    if (expiry !== undefined && by === undefined && this.#hooks.refuseExpiry !== undefined)
-      throw this.#hooks.refuseExpiry(key)
+    if (expiry !== undefined && by === undefined && this.hooks.refuseExpiry !== undefined)
+      throw this.hooks.refuseExpiry(key)
     beforeChange?.(tx, key, stored, value, by)
     if (stored === undefined) tx.add(this.sizeKey, 1)
     tx.set(key, expiry === undefined ? value : withExpiry(value, expiry))
     // An update that keeps the expiry time leaves the index alone.
     if (stored !== undefined && expiryOf(stored) === expiry) return
-    if (stored !== undefined) this.#removeExpiryEntry(tx, key, stored)
+    if (stored !== undefined) this.removeExpiryEntry(tx, key, stored)
     if (expiry === undefined) return
     tx.set(this.expiryKey(expiry, key), presenceMarker)
     scheduleEviction(tx, this.expiring!, expiry, "ownWrite")
@@ -317,12 +317,12 @@ export class Collection<A> {
   remove(tx: TxView, key: Key, stored: Value): void {
     newerReads.noteRemoval(tx, key)
     this.beforeChange?.(tx, key, stored, undefined)
-    this.#removeExpiryEntry(tx, key, stored)
+    this.removeExpiryEntry(tx, key, stored)
     tx.delete(key, stored)
     tx.add(this.sizeKey, -1)
   }
 
-  #removeExpiryEntry(tx: TxView, key: Key, stored: Value): void {
+  private removeExpiryEntry(tx: TxView, key: Key, stored: Value): void {
     const expiry = expiryOf(stored)
     if (expiry !== undefined) tx.delete(this.expiryKey(expiry, key), presenceMarker)
   }
@@ -369,7 +369,7 @@ export class Collection<A> {
    * the item. So if the transaction writes, its commit removes the item, and conflicts with such a renewal.
    */
   relyOnEnd(tx: TxView, item: Item): void {
-    if (this.#hooks.removeExpired !== undefined) noteExpiredRead(tx, this, item)
+    if (this.hooks.removeExpired !== undefined) noteExpiredRead(tx, this, item)
   }
 
   /**
@@ -378,7 +378,7 @@ export class Collection<A> {
    */
   removeExpired(tx: TxView, items: ReadonlyArray<Item>): void {
     addFenceCheck(tx, this.registration.fenceIn(tx.store))
-    this.#hooks.removeExpired?.(tx, items)
+    this.hooks.removeExpired?.(tx, items)
   }
 }
 

@@ -39,9 +39,9 @@ const expiryKeyOf = ({ at, expiry }: Row<unknown, unknown>): Key => encodePart(e
 
 export class FollowedCopy<K, V> {
   /** The rows of the copy that expire, by their expiry time. */
-  readonly #expiring = new OrderedKeys<Row<K, V>>()
+  private readonly expiring = new OrderedKeys<Row<K, V>>()
   /** The position of the last change. An expiry has no commit, so its element has this position. */
-  #position: Pick<Commit, "version" | "index" | "origin"> = {
+  private position: Pick<Commit, "version" | "index" | "origin"> = {
     version: 0,
     index: -1,
     origin: { client: "", sequence: 0 }
@@ -49,17 +49,17 @@ export class FollowedCopy<K, V> {
 
   /** When the next entry of the copy expires, in milliseconds since 1970. */
   get nextExpiry(): number | undefined {
-    return this.#expiring.first("", "\xff")?.expiry
+    return this.expiring.first("", "\xff")?.expiry
   }
 
   /** Returns the first element, or the part of it with these rows. `rows` are in key order. */
   begin(rows: ReadonlyArray<Row<K, V>>, version: Version, nowMillis: number): Snapshot<K, V> {
-    this.#position = { ...this.#position, version }
+    this.position = { ...this.position, version }
     const entries: Array<readonly [K, V]> = []
     const unreadable: Array<UnreadableEntry<K>> = []
     for (const row of rows) {
       if (row.expiry !== undefined && row.expiry <= nowMillis) continue
-      this.#add(row)
+      this.add(row)
       if (Result.isSuccess(row.entry)) entries.push(row.entry.success)
       else unreadable.push({ key: row.key, error: row.entry.failure })
     }
@@ -68,10 +68,10 @@ export class FollowedCopy<K, V> {
 
   /** Returns the element for a change, or none if the change leaves the copy as it is. */
   apply({ after, before, commit }: RowChange<K, V>): ReadonlyArray<Followed<K, V>> {
-    this.#position = { version: commit.version, index: commit.index, origin: commit.origin }
-    const isInCopy = before !== undefined && (before.expiry === undefined || this.#expiring.remove(expiryKeyOf(before)))
+    this.position = { version: commit.version, index: commit.index, origin: commit.origin }
+    const isInCopy = before !== undefined && (before.expiry === undefined || this.expiring.remove(expiryKeyOf(before)))
     if (after === undefined) return isInCopy ? [removalOf(before, commit)] : []
-    this.#add(after)
+    this.add(after)
     if (Result.isFailure(after.entry))
       return [{ _tag: "Unreadable", key: after.key, ...commit, isPresent: true, error: after.entry.failure }]
     const [key, value] = after.entry.success
@@ -83,13 +83,13 @@ export class FollowedCopy<K, V> {
   /** Returns the elements for at most `limit` entries that have expired by a wall time. */
   expire(nowMillis: number, limit: number): ReadonlyArray<Followed<K, V>> {
     const expired: Array<Row<K, V>> = []
-    this.#expiring.forEach("", "\xff", (row) => row.expiry! <= nowMillis && expired.push(row) < limit)
-    for (const row of expired) this.#expiring.remove(expiryKeyOf(row))
-    return expired.map((row) => removalOf(row, { ...this.#position, isLocal: false, atMillis: row.expiry! }))
+    this.expiring.forEach("", "\xff", (row) => row.expiry! <= nowMillis && expired.push(row) < limit)
+    for (const row of expired) this.expiring.remove(expiryKeyOf(row))
+    return expired.map((row) => removalOf(row, { ...this.position, isLocal: false, atMillis: row.expiry! }))
   }
 
-  #add(row: Row<K, V>): void {
-    if (row.expiry !== undefined) this.#expiring.insert(expiryKeyOf(row), row)
+  private add(row: Row<K, V>): void {
+    if (row.expiry !== undefined) this.expiring.insert(expiryKeyOf(row), row)
   }
 }
 

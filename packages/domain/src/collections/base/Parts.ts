@@ -45,44 +45,44 @@ export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("
 
 export class Parts {
   readonly marker: Key
-  readonly #base: Collection<any>
-  readonly #division: Division
-  readonly #joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
+  private readonly base: Collection<any>
+  private readonly division: Division
+  private readonly joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
 
   constructor(base: Collection<any>, division: Division) {
     this.marker = markerOf(base)
-    this.#base = base
-    this.#division = division
+    this.base = base
+    this.division = division
   }
 
   /** `Hooks.prepareRewrite` of the object. */
   prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
-    const convert = this.#prepareConversion(tx, true)
+    const convert = this.prepareConversion(tx, true)
     if (convert !== undefined) return convert
     const next = items.map(({ key, value }) =>
-      key === this.marker ? this.#markerValue(tx) : this.#base.values.reencode(tx, value, key)
+      key === this.marker ? this.markerValue(tx) : this.base.values.reencode(tx, value, key)
     )
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
   /** `Hooks.examiner` of the object. */
   examiner(tx: TxView): Examiner {
-    const migration = tryRead(() => this.#migration(tx))
+    const migration = tryRead(() => this.migration(tx))
     return ({ key, value }) => {
       const converted = Result.getOrThrow(migration)
       if (converted !== undefined) return converted.loss === undefined
       if (key === this.marker) return true
-      const codec = this.#division.codecAt(key)
-      return codec !== undefined && this.#base.values.examine(tx, value, key, codec)
+      const codec = this.division.codecAt(key)
+      return codec !== undefined && this.base.values.examine(tx, value, key, codec)
     }
   }
 
   get hasMigrations(): boolean {
-    return this.#base.registration.migrations.length > 0
+    return this.base.registration.migrations.length > 0
   }
 
-  #markerValue(tx: TxView): Value {
-    return new Value(encodeString("", this.#base.values.registerSchema(tx)))
+  private markerValue(tx: TxView): Value {
+    return new Value(encodeString("", this.base.values.registerSchema(tx)))
   }
 
   /**
@@ -91,7 +91,7 @@ export class Parts {
    */
   mark(tx: TxView): void {
     const marker = tx.get(this.marker)
-    const next = this.#markerValue(tx)
+    const next = this.markerValue(tx)
     if (marker === undefined || schemaNumberOf(marker.bytes) !== schemaNumberOf(next.bytes)) tx.set(this.marker, next)
   }
 
@@ -100,15 +100,15 @@ export class Parts {
    * `StoreError` (`Undecodable`) if the migration fails, or if another process has migrated the object.
    */
   migrated(tx: TxView): any {
-    const { codec, items, name } = this.#base
-    const { loss, whole } = this.#migration(tx) ?? {}
+    const { codec, items, name } = this.base
+    const { loss, whole } = this.migration(tx) ?? {}
     if (loss !== undefined) newerReads.note(tx, items, { collection: name, shape: codec!.shape, loss })
     return whole
   }
 
   /** Converts the stored cells in memory, if the marker or the cells are of a Schema that needs a migration. */
-  #migration(tx: TxView): Converted | undefined {
-    const base = this.#base
+  private migration(tx: TxView): Converted | undefined {
+    const base = this.base
     const marker = tx.get(this.marker)
     const number = marker === undefined ? 0 : schemaNumberOf(marker.bytes)
     const reading = number === 0 ? undefined : base.values.readingOf(tx, number)
@@ -123,8 +123,8 @@ export class Parts {
     const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
     if (migration === undefined) return undefined
     const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
-    const join = this.#joiners.get(migration) ?? this.#division.joinerOf(migration.from)
-    this.#joiners.set(migration, join)
+    const join = this.joiners.get(migration) ?? this.division.joinerOf(migration.from)
+    this.joiners.set(migration, join)
     const whole = base.values.remember(id, () => base.values.runMigration(migration, join(cells), base.items))
     const isNewer = readings.some((found) => found?.how === "migrate" && found.isNewer)
     const stored = { id, key: base.items, number: Math.max(...numbers) }
@@ -137,7 +137,7 @@ export class Parts {
    * is written. Throws `StoreError` (`Undecodable`) if that would lose a part of a newer version's object.
    */
   convert(tx: TxView): void {
-    const write = this.#prepareConversion(tx, false)
+    const write = this.prepareConversion(tx, false)
     if (write !== undefined) return write()
     if (this.hasMigrations) this.mark(tx)
   }
@@ -146,14 +146,14 @@ export class Parts {
    * Encodes the converted object, and returns the function that replaces the stored cells by it. Returns `undefined` if
    * no migration is needed. `isByMigrate`: the caller is `Migrations.migrate`, not an ordinary write.
    */
-  #prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
-    const converted = this.#migration(tx)
+  private prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
+    const converted = this.migration(tx)
     if (converted === undefined) return undefined
     const { isBack, loss, whole } = converted
     // An application that calls `migrate` with a plain migration wants what that migration says.
     if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
-    const cells = this.#division.split(tx, whole)
-    const { items } = this.#base
+    const cells = this.division.split(tx, whole)
+    const { items } = this.base
     return () => {
       tx.deleteRange(items, prefixEnd(items))
       for (const [key, value] of cells) tx.set(key, value)

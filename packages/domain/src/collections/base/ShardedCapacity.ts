@@ -23,26 +23,26 @@ const maxShards = 16
 export class ShardedCapacity {
   /** Most items. `Infinity`: no limit. */
   readonly max: number
-  readonly #prefix: Key
-  readonly #total: Key
+  private readonly prefix: Key
+  private readonly total: Key
   /** The keys of all shards. A process with a higher capacity may fill more shards than this process does. */
-  readonly #keys: ReadonlyArray<Key>
+  private readonly keys: ReadonlyArray<Key>
   /** The number of shards that this process fills. */
-  readonly #shards: number
+  private readonly shards: number
   /**
    * How many attempts have reserved capacity, and how many have released some. The choice of shards rotates by these.
    */
-  #reservations = 0
-  #releases = 0
-  readonly #firstShard = oncePerAttempt(() => this.#reservations++ % this.#shards)
+  private reservations = 0
+  private releases = 0
+  private readonly firstShard = oncePerAttempt(() => this.reservations++ % this.shards)
 
   /** The keys of the counters begin with `prefix`. */
   constructor(prefix: Key, max: number = Number.POSITIVE_INFINITY) {
     this.max = max
-    this.#prefix = prefix
-    this.#total = prefix + encodePart(null)
-    this.#keys = Array.from({ length: maxShards }, (_, i) => prefix + encodePart(i))
-    this.#shards = Math.min(maxShards, max)
+    this.prefix = prefix
+    this.total = prefix + encodePart(null)
+    this.keys = Array.from({ length: maxShards }, (_, i) => prefix + encodePart(i))
+    this.shards = Math.min(maxShards, max)
   }
 
   get isBounded(): boolean {
@@ -52,8 +52,8 @@ export class ShardedCapacity {
   /** Returns the number of items. Reads all counters. */
   count(tx: TxView): number {
     let count = 0
-    for (const { key, value } of tx.range({ start: this.#prefix, end: prefixEnd(this.#prefix) })) {
-      count += (key === this.#total ? 1 : -1) * (toCounter(value) ?? tx.counter(key))
+    for (const { key, value } of tx.range({ start: this.prefix, end: prefixEnd(this.prefix) })) {
+      count += (key === this.total ? 1 : -1) * (toCounter(value) ?? tx.counter(key))
     }
     return count
   }
@@ -67,17 +67,17 @@ export class ShardedCapacity {
       this.reserveBeyondLimit(tx, wanted)
       return wanted
     }
-    const first = this.#firstShard(tx)
-    tx.prefetch([this.#total, this.#keys[first]!], [])
-    if (tx.counter(this.#total) !== this.max) return this.#reserveAndSplit(tx, wanted)
+    const first = this.firstShard(tx)
+    tx.prefetch([this.total, this.keys[first]!], [])
+    if (tx.counter(this.total) !== this.max) return this.reserveAndSplit(tx, wanted)
     let missing = wanted
     for (let i = 0; i < maxShards && missing > 0; i++) {
-      if (i === 1) tx.prefetch(this.#keys, [])
-      const key = this.#keys[(first + i) % maxShards]!
+      if (i === 1) tx.prefetch(this.keys, [])
+      const key = this.keys[(first + i) % maxShards]!
       const free = tx.counter(key)
       // A shard is negative if the engine has requeued an interrupted take, after other writers had used the capacity
       // that this take freed. The other shards then promise too much, so the capacity is split anew.
-      if (free < 0) return wanted - missing + this.#reserveAndSplit(tx, missing)
+      if (free < 0) return wanted - missing + this.reserveAndSplit(tx, missing)
       if (free > 0) tx.add(key, -Math.min(free, missing))
       missing -= Math.min(free, missing)
     }
@@ -88,43 +88,43 @@ export class ShardedCapacity {
    * Like `reserve`, but reads all counters to find the free capacity. Splits what is left of it evenly among the
    * shards, and sets the total to this process's limit.
    */
-  #reserveAndSplit(tx: TxView, wanted: number): number {
+  private reserveAndSplit(tx: TxView, wanted: number): number {
     const free = this.max - this.count(tx)
     if (free <= 0) return 0
     const reserved = Math.min(free, wanted)
-    const [left, shards] = [free - reserved, this.#shards]
-    tx.prefetch(this.#keys, [])
-    for (const [i, key] of this.#keys.entries()) {
+    const [left, shards] = [free - reserved, this.shards]
+    tx.prefetch(this.keys, [])
+    for (const [i, key] of this.keys.entries()) {
       const part = i < shards ? Math.floor(left / shards) + (i < left % shards ? 1 : 0) : 0
       if (part !== tx.counter(key)) tx.add(key, part - tx.counter(key))
     }
-    tx.add(this.#total, this.max - tx.counter(this.#total))
+    tx.add(this.total, this.max - tx.counter(this.total))
     return reserved
   }
 
   /** Counts items even if that exceeds the limit. For items that come back and can't be refused. Reads nothing. */
   reserveBeyondLimit(tx: TxView, count = 1): void {
-    if (count > 0) tx.add(this.#total, count)
+    if (count > 0) tx.add(this.total, count)
   }
 
   /** Counts fewer items. Reads nothing. */
   release(tx: TxView, count = 1): void {
     if (count > 0)
-      tx.add(this.isBounded ? this.#keys[this.#releaseShard(tx)]! : this.#total, this.isBounded ? count : -count)
+      tx.add(this.isBounded ? this.keys[this.releaseShard(tx)]! : this.total, this.isBounded ? count : -count)
   }
 
   /**
    * Returns the shard that gets the capacity of a removed item. A write to a shard conflicts with the offers that read
    * it. So all items of an attempt go to the same shard, and so do those of several attempts in a row.
    */
-  readonly #releaseShard = oncePerAttempt(() => {
+  private readonly releaseShard = oncePerAttempt(() => {
     const run = Math.ceil(this.max / maxShards ** 2)
-    return Math.floor(this.#releases++ / run) % this.#shards
+    return Math.floor(this.releases++ / run) % this.shards
   })
 
   /** Counts `count` items from now on, however many there were. Reads nothing. */
   reset(tx: TxView, count: number): void {
-    tx.deleteRange(this.#prefix, prefixEnd(this.#prefix))
+    tx.deleteRange(this.prefix, prefixEnd(this.prefix))
     this.reserveBeyondLimit(tx, count)
   }
 }

@@ -49,45 +49,43 @@ type StoredChange = Omit<RowChange<never, never>, "before" | "after"> & {
 }
 
 class Follower<K, V> {
-  readonly #base: Collection<V>
-  readonly #key: KeyOf<K>
-  readonly #span: KeySpan
-  readonly #engine: Engine
+  private readonly base: Collection<V>
+  private readonly key: KeyOf<K>
+  private readonly span: KeySpan
+  private readonly engine: Engine
   /** Whether the collection may have been dropped, so that later changes may be those of its successor. */
-  #mayBeDropped = false
+  private mayBeDropped = false
 
   constructor(base: Collection<V>, key: KeyOf<K>, span: KeySpan, engine: Engine) {
-    this.#base = base
-    this.#key = key
-    this.#span = span
-    this.#engine = engine
+    this.base = base
+    this.key = key
+    this.span = span
+    this.engine = engine
   }
 
   /** Fails if the collection was dropped. A checked operation reads the revision, which a drop raises. */
-  #checkNotDropped(): Effect.Effect<void, StoreError, any> {
-    this.#mayBeDropped = false
+  private checkNotDropped(): Effect.Effect<void, StoreError, any> {
+    this.mayBeDropped = false
     return despiteOutages(
-      this.#base.store,
-      this.#base.checkedOperation("follow", () => undefined)
+      this.base.store,
+      this.base.checkedOperation("follow", () => undefined)
     )
   }
 
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
-      const { backend, patient } = this.#engine
-      const scanned = yield* scanToEnd(patient, this.#span, storeNow(backend), (entries, at) =>
-        this.#decode(entries, at)
-      )
+      const { backend, patient } = this.engine
+      const scanned = yield* scanToEnd(patient, this.span, storeNow(backend), (entries, at) => this.decode(entries, at))
       if (scanned === undefined) return Stream.empty
       const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
-      const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
+      const queue = yield* Stream.toQueue(this.changesAfter(version), { capacity })
       // This check comes after the subscription to the changes, which must begin while the store still remembers
       // `version`.
-      yield* this.#checkNotDropped()
+      yield* this.checkNotDropped()
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
-      const newRows = yield* this.#decode(written, version)
+      const newRows = yield* this.decode(written, version)
       const copy = new FollowedCopy<K, V>()
       const snapshot = copy.begin([], version, nowMillis)
       const parts: Array<typeof snapshot> = []
@@ -98,20 +96,20 @@ class Follower<K, V> {
       }
       const entries = joined(parts.map((part) => part.entries))
       const unreadable = joined(parts.map((part) => part.unreadable))
-      const changes = Stream.fromPull(Effect.succeed(this.#next(queue, copy)))
+      const changes = Stream.fromPull(Effect.succeed(this.next(queue, copy)))
       return Stream.concat(Stream.succeed({ ...snapshot, entries, unreadable }), changes)
     })
   )
 
-  #changesAfter(from: Version): Stream.Stream<StoredChange, StoreError> {
-    const { clientId, patient } = this.#engine
-    const { end, start } = this.#span
+  private changesAfter(from: Version): Stream.Stream<StoredChange, StoreError> {
+    const { clientId, patient } = this.engine
+    const { end, start } = this.span
     const changesOf = (change: Change): ReadonlyArray<StoredChange> => {
       if (change._tag !== "Commit") return []
       const { atMillis, changes, id: origin, version } = change
       const isLocal = origin.client === clientId
-      this.#mayBeDropped ||= this.#base.beginsRevision(change)
-      const mark = this.#base.markOf(change)
+      this.mayBeDropped ||= this.base.beginsRevision(change)
+      const mark = this.base.markOf(change)
       return changes
         .filter(({ key }) => key >= start && key < end)
         .map(({ after, before, key }, index) => ({
@@ -122,7 +120,7 @@ class Follower<K, V> {
         }))
     }
     return patient
-      .changes({ from, ranges: [...this.#base.upkeepRanges, this.#span], values: true, progress: false })
+      .changes({ from, ranges: [...this.base.upkeepRanges, this.span], values: true, progress: false })
       .pipe(
         Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
         Stream.map(changesOf),
@@ -131,8 +129,8 @@ class Follower<K, V> {
   }
 
   /** Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended. */
-  #next(queue: Queue.Dequeue<StoredChange, any>, copy: FollowedCopy<K, V>) {
-    const { backend } = this.#engine
+  private next(queue: Queue.Dequeue<StoredChange, any>, copy: FollowedCopy<K, V>) {
+    const { backend } = this.engine
     type Elements = readonly [Followed<K, V>, ...Array<Followed<K, V>>]
     const next: Effect.Effect<Elements, any, any> = Effect.gen({ self: this }, function* () {
       const elements: Array<Followed<K, V>> = []
@@ -146,8 +144,8 @@ class Follower<K, V> {
             Effect.as(sleepUntil(backend, nextExpiry), false)
           ))
         const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
-        if (this.#mayBeDropped) yield* this.#checkNotDropped()
-        for (const change of hasChange ? yield* this.#decodeChanges(stored) : []) elements.push(...copy.apply(change))
+        if (this.mayBeDropped) yield* this.checkNotDropped()
+        for (const change of hasChange ? yield* this.decodeChanges(stored) : []) elements.push(...copy.apply(change))
         // A change that waits in the queue may prolong an entry. So time passes only up to the last change that was handled.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
         elements.push(...copy.expire(Math.min(handledMillis, yield* storeNow(backend)), decodedAtOnce))
@@ -157,27 +155,30 @@ class Follower<K, V> {
     return next
   }
 
-  #rowOf(tx: TxView, at: Key, stored: Value, version: Version): Row<K, V> {
-    const base = this.#base
+  private rowOf(tx: TxView, at: Key, stored: Value, version: Version): Row<K, V> {
+    const base = this.base
     const expiry = expiryOf(stored)
     // The process that wrote the entry may have ended. So this process removes the entry, too, if it has the right.
     if (expiry !== undefined && base.expiring !== undefined) scheduleEviction(tx, base.expiring, expiry, "foreignWrite")
-    const key = tryRead(() => this.#key.decode(at, base.items.length))
+    const key = tryRead(() => this.key.decode(at, base.items.length))
     const entry = Result.flatMap(key, (key) =>
       Result.map(base.values.decodePastOrError(tx, stored, at, version), (value) => [key, value] as const)
     )
     return { at, expiry, key: Result.getOrUndefined(key), entry }
   }
 
-  #decode(entries: ReadonlyArray<Entry>, version: Version): Effect.Effect<ReadonlyArray<Row<K, V>>, StoreError, any> {
+  private decode(
+    entries: ReadonlyArray<Entry>,
+    version: Version
+  ): Effect.Effect<ReadonlyArray<Row<K, V>>, StoreError, any> {
     const parts = Array.from({ length: Math.ceil(entries.length / decodedAtOnce) }, (_, i) =>
       entries.slice(i * decodedAtOnce, (i + 1) * decodedAtOnce)
     )
     const decodePart = (part: ReadonlyArray<Entry>) =>
       despiteOutages(
-        this.#base.store,
-        this.#base.operation("follow", (tx) =>
-          this.#base.values.convertAll(part, ({ cell, key }) => this.#rowOf(tx, key, cell.value, version))
+        this.base.store,
+        this.base.operation("follow", (tx) =>
+          this.base.values.convertAll(part, ({ cell, key }) => this.rowOf(tx, key, cell.value, version))
         )
       )
     return Effect.map(
@@ -186,15 +187,17 @@ class Follower<K, V> {
     )
   }
 
-  #decodeChanges(changes: ReadonlyArray<StoredChange>): Effect.Effect<ReadonlyArray<RowChange<K, V>>, StoreError, any> {
+  private decodeChanges(
+    changes: ReadonlyArray<StoredChange>
+  ): Effect.Effect<ReadonlyArray<RowChange<K, V>>, StoreError, any> {
     return despiteOutages(
-      this.#base.store,
-      this.#base.operation("follow", (tx) =>
-        this.#base.values.convertAll(changes, ({ after, at, before, commit }) => ({
+      this.base.store,
+      this.base.operation("follow", (tx) =>
+        this.base.values.convertAll(changes, ({ after, at, before, commit }) => ({
           at,
           commit,
-          before: before && this.#rowOf(tx, at, before, commit.version),
-          after: after && this.#rowOf(tx, at, after, commit.version)
+          before: before && this.rowOf(tx, at, before, commit.version),
+          after: after && this.rowOf(tx, at, after, commit.version)
         }))
       )
     )

@@ -110,13 +110,13 @@ export class RangePage implements RangePart {
   discardsRows = false
   readonly after: Key | undefined
   /** The number of rows in earlier pages. `undefined` in the first try, whose rows are of use only if they are all. */
-  readonly #earlierRows: number | undefined
-  readonly #length: number
+  private readonly earlierRows: number | undefined
+  private readonly length: number
 
   constructor(after?: Key, earlierRows?: number, length = pageItems) {
     this.after = after
-    this.#length = length
-    this.#earlierRows = earlierRows
+    this.length = length
+    this.earlierRows = earlierRows
   }
 
   within({ end, limit = Infinity, reverse, start }: Range): Range {
@@ -124,7 +124,7 @@ export class RangePage implements RangePart {
     return {
       start: after === undefined || reverse === true ? start : successor(after),
       end: after === undefined || reverse !== true ? end : after,
-      limit: Math.min(this.#length, limit - (this.#earlierRows ?? 0)),
+      limit: Math.min(this.length, limit - (this.earlierRows ?? 0)),
       reverse
     }
   }
@@ -134,11 +134,11 @@ export class RangePage implements RangePart {
     find: (page: Range) => ReadonlyArray<R>
   ): ReadonlyArray<R> {
     const rows = readAroundGaps(this.within(range), range.gaps, find)
-    const isLast = rows.length < this.#length || range.limit === (this.#earlierRows ?? 0) + this.#length
+    const isLast = rows.length < this.length || range.limit === (this.earlierRows ?? 0) + this.length
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
     this.discardsRows ||= (range.offset ?? 0) >= pageItems
-    if (!isLast && this.#earlierRows === undefined) return []
-    const skipped = (range.offset ?? 0) - (this.#earlierRows ?? 0)
+    if (!isLast && this.earlierRows === undefined) return []
+    const skipped = (range.offset ?? 0) - (this.earlierRows ?? 0)
     return skipped > 0 ? rows.slice(skipped) : rows
   }
 }

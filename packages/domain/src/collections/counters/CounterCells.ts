@@ -91,8 +91,8 @@ export class CounterCells<P extends Period = Period> {
     tx.set(counter.period, value)
     counter.known = undefined
     if (before?.endMillis === period.endMillis) return value
-    if (before !== undefined) tx.delete(this.#expiryKey(counter, before))
-    tx.set(this.#expiryKey(counter, period), presenceMarker)
+    if (before !== undefined) tx.delete(this.expiryKey(counter, before))
+    tx.set(this.expiryKey(counter, period), presenceMarker)
     scheduleEviction(tx, this.base.expiring!, Math.ceil(period.endMillis), "ownWrite")
     return value
   }
@@ -102,11 +102,11 @@ export class CounterCells<P extends Period = Period> {
     tx.delete(counter.count)
     if (period === undefined) return
     tx.delete(counter.period)
-    tx.delete(this.#expiryKey(counter, period))
+    tx.delete(this.expiryKey(counter, period))
     counter.known = undefined
   }
 
-  #expiryKey({ count }: Counter<P>, { endMillis }: P): Key {
+  private expiryKey({ count }: Counter<P>, { endMillis }: P): Key {
     return this.base.expiryKey(Math.ceil(endMillis), count)
   }
 }

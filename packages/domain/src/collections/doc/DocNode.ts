@@ -29,8 +29,8 @@ export class DocNode {
    * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
-  readonly #inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
-  #shape: Shape | undefined
+  private readonly inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
+  private ownShape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
     this.isOptional = isEntry || SchemaAST.isOptional(given)
@@ -40,7 +40,7 @@ export class DocNode {
       this.codec = new Codec(this.schema)
       this.cell = { schema: this.schema, codec: this.codec }
       const mayLack = !this.isOptional && SchemaAST.isOptional(SchemaAST.toEncoded(given))
-      this.#inStruct = mayLack ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(given) }) : undefined
+      this.inStruct = mayLack ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(given) }) : undefined
       return
     }
     this.cell = { schema: Empty, codec: new Codec(Empty) }
@@ -50,7 +50,7 @@ export class DocNode {
   }
 
   get shape(): Shape {
-    return (this.#shape ??= shapeOf(this.schema))
+    return (this.ownShape ??= shapeOf(this.schema))
   }
 
   /** The paths of the leaves in this part, in the form of `Shape.cells`. */
@@ -65,13 +65,13 @@ export class DocNode {
    * none.
    */
   withoutCell(): Option.Option<unknown> {
-    const read = this.#inStruct && Schema.decodeUnknownExit(this.#inStruct)({})
+    const read = this.inStruct && Schema.decodeUnknownExit(this.inStruct)({})
     return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
   }
 
   /** Whether the Schema stores this value of a required leaf by leaving it out. */
   isLeftOut(value: unknown): boolean {
-    const written = this.#inStruct && Schema.encodeUnknownExit(this.#inStruct)({ field: value })
+    const written = this.inStruct && Schema.encodeUnknownExit(this.inStruct)({ field: value })
     return written?._tag === "Success" && !("field" in written.value)
   }
 

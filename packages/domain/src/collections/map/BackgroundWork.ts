@@ -20,49 +20,49 @@ import type { Work } from "./indexPass.ts"
 const choreDelayMillis = 100
 
 export class BackgroundWork {
-  readonly #engine: Engine
-  readonly #store: StoreKey<any>
+  private readonly engine: Engine
+  private readonly store: StoreKey<any>
   /** The result of each work that `join` has started and that still runs, by its name. */
-  readonly #results = new Map<string, Deferred.Deferred<any, StoreError>>()
+  private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
   /** The chores that run. A chore is `true` if it must run once more. */
-  readonly #chores = new Map<string, boolean>()
+  private readonly chores = new Map<string, boolean>()
 
   constructor(engine: Engine, store: StoreKey<any>) {
-    this.#engine = engine
-    this.#store = store
+    this.engine = engine
+    this.store = store
   }
 
-  #withStore<A, E>(work: Effect.Effect<A, E, any>): Effect.Effect<A, E> {
-    const shape = { capabilities: this.#engine.backend.capabilities, engine: this.#engine }
+  private withStore<A, E>(work: Effect.Effect<A, E, any>): Effect.Effect<A, E> {
+    const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
     // The cast is right: an indexed map needs no service but the store.
-    return Effect.provideService(work, this.#store, shape) as Effect.Effect<A, E>
+    return Effect.provideService(work, this.store, shape) as Effect.Effect<A, E>
   }
 
   /** Starts work, unless work of this name is running, and waits for the result. An interruption ends only the wait. */
   join<A>(name: string, work: Work<A>): Effect.Effect<A, StoreError> {
-    return Effect.suspend(() => Deferred.await(this.#results.get(name) ?? this.#start(name, work)))
+    return Effect.suspend(() => Deferred.await(this.results.get(name) ?? this.start(name, work)))
   }
 
-  #start<A>(name: string, work: Work<A>): Deferred.Deferred<A, StoreError> {
-    const engine = this.#engine
+  private start<A>(name: string, work: Work<A>): Deferred.Deferred<A, StoreError> {
+    const engine = this.engine
     const result = Deferred.makeUnsafe<A, StoreError>()
-    this.#results.set(name, result)
+    this.results.set(name, result)
     const end = (exit: Exit.Exit<A, StoreError>) => {
-      this.#results.delete(name)
+      this.results.delete(name)
       return Deferred.done(result, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
     }
-    const run = Effect.andThen(Effect.yieldNow, Effect.mapError(this.#withStore(work), withoutCommitId))
+    const run = Effect.andThen(Effect.yieldNow, Effect.mapError(this.withStore(work), withoutCommitId))
     engine.forkWith(engine.context, Effect.exit(Effect.onExit(run, end)))
     return result
   }
 
   /** Starts a *chore*: work for which no caller waits, and which outlives outages. If it is running, it runs again afterwards. */
   schedule(name: string, work: Work<unknown>): void {
-    const chores = this.#chores
+    const chores = this.chores
     const isRunning = chores.has(name)
     chores.set(name, true)
     if (isRunning) return
-    const once = Effect.ignore(patiently(this.#store, work))
+    const once = Effect.ignore(patiently(this.store, work))
     const run = Effect.gen(function* () {
       while (chores.get(name) === true) {
         yield* Effect.sleep(choreDelayMillis)
@@ -71,7 +71,7 @@ export class BackgroundWork {
       }
       chores.delete(name)
     })
-    this.#engine.fork(inBackground(this.#withStore(run)))
+    this.engine.fork(inBackground(this.withStore(run)))
   }
 }
 

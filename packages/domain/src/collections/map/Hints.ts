@@ -47,43 +47,43 @@ export const setHint = (
 export class Hints {
   /** Prefix of the hints. The suffix of an entry follows it. */
   readonly prefix: Key
-  readonly #base: Collection<any>
-  readonly #generation: Generation
-  readonly #records: IndexRecords
+  private readonly base: Collection<any>
+  private readonly generation: Generation
+  private readonly records: IndexRecords
   /** Prefix of the generation's cells. */
-  readonly #cells: Key
+  private readonly cells: Key
   /** Most processes can read all values. So a process fetches hints with their entries only after it has needed one. */
-  #wasNeeded = false
+  private wasNeeded = false
 
   constructor(base: Collection<any>, generation: Generation, cells: Key) {
     this.prefix = cellPrefix(base.meta, "hint", generation)
-    this.#base = base
-    this.#generation = generation
-    this.#records = new IndexRecords(base)
-    this.#cells = cells
+    this.base = base
+    this.generation = generation
+    this.records = new IndexRecords(base)
+    this.cells = cells
   }
 
-  #mayExist(tx: TxView): boolean {
-    return this.#records.list(tx).some(({ hintsFrom, id }) => id === this.#generation.id && hintsFrom !== undefined)
+  private mayExist(tx: TxView): boolean {
+    return this.records.list(tx).some(({ hintsFrom, id }) => id === this.generation.id && hintsFrom !== undefined)
   }
 
   /** Makes a hint from cells of this generation. */
   encode(cells: EntryCells): Value {
-    return jsonValue(Array.from(cells, (cell) => cell.slice(this.#cells.length)))
+    return jsonValue(Array.from(cells, (cell) => cell.slice(this.cells.length)))
   }
 
   /** Returns the cells of an entry by its hint, if it has one. */
   cellsOf(tx: TxView, cellKey: Key): EntryCells | undefined {
-    if (!this.#mayExist(tx)) return undefined
-    this.#wasNeeded = true
-    const hint = tx.get(hintKey(this.#base, this.#generation, cellKey)) ?? unknownKeys
+    if (!this.mayExist(tx)) return undefined
+    this.wasNeeded = true
+    const hint = tx.get(hintKey(this.base, this.generation, cellKey)) ?? unknownKeys
     const keys = jsonOf(hint) as ReadonlyArray<Key> | null
-    return keys === null ? undefined : new Set(keys.map((key) => this.#cells + key))
+    return keys === null ? undefined : new Set(keys.map((key) => this.cells + key))
   }
 
   /** Returns the keys to fetch together with some entries. */
   toFetch(cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    return this.#wasNeeded ? cellKeys.map((cellKey) => hintKey(this.#base, this.#generation, cellKey)) : []
+    return this.wasNeeded ? cellKeys.map((cellKey) => hintKey(this.base, this.generation, cellKey)) : []
   }
 
   /**
@@ -95,8 +95,8 @@ export class Hints {
    * generation of their own.
    */
   afterIndexing(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
-    if (!this.#mayExist(tx)) return
-    const { items, values } = this.#base
+    if (!this.mayExist(tx)) return
+    const { items, values } = this.base
     const unreadable = new Set<number>()
     for (const { entrySuffix, found } of entries) {
       const value = tx.get(items + entrySuffix)
@@ -105,8 +105,8 @@ export class Hints {
       const reading = values.readingOf(tx, number)
       if (reading?.how === "refuse") unreadable.add(number)
       else if (reading?.how === "migrate" && reading.isNewer)
-        setHint(tx, this.#base, this.#generation, items + entrySuffix, this.encode(found.success))
+        setHint(tx, this.base, this.generation, items + entrySuffix, this.encode(found.success))
     }
-    if (unreadable.size > 0) this.#records.addHintedSchemas(tx, this.#generation.id, unreadable)
+    if (unreadable.size > 0) this.records.addHintedSchemas(tx, this.generation.id, unreadable)
   }
 }

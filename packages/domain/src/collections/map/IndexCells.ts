@@ -140,11 +140,14 @@ export class IndexCells<K, V> {
   onStaleFlags: (tx: TxView) => void = () => {}
   /** Called by a request that meets many pending entries. Its time limit may end it before it has indexed them. */
   onBacklog: (tx: TxView) => void = () => {}
-  readonly #entryKey: KeyOf<K>
-  readonly #options: Keyed<K, V>
-  readonly #indexKeys: IndexKeys
+  private readonly entryKey: KeyOf<K>
+  private readonly options: Keyed<K, V>
+  private readonly indexKeys: IndexKeys
   /** What `cellsToRead` has computed in each attempt, by the key of the entry. */
-  readonly #computed = new WeakMap<TxView, Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>>()
+  private readonly computed = new WeakMap<
+    TxView,
+    Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>
+  >()
 
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     this.id = generation.id
@@ -162,9 +165,9 @@ export class IndexCells<K, V> {
     this.staleFlags = cellPrefix(base.meta, "stale", generation)
     this.progress = cellPrefix(base.meta, "build", generation)
     this.hints = new Hints(base, generation, this.cells)
-    this.#entryKey = entryKey
-    this.#options = options
-    this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
+    this.entryKey = entryKey
+    this.options = options
+    this.indexKeys = new IndexKeys((tx, cellKey, value) => this.partsOf(tx, cellKey, value))
   }
 
   /** Whether only one entry may have the index key with which a cell or a record begins. */
@@ -189,7 +192,7 @@ export class IndexCells<K, V> {
    */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
-    const entry = this.#decodeEntry(tx, cellKey, value)
+    const entry = this.decodeEntry(tx, cellKey, value)
     if (Result.isFailure(entry)) {
       const hinted = isNew ? undefined : this.hints.cellsOf(tx, cellKey)
       return hinted === undefined ? Result.fail(entry.failure) : Result.succeed(hinted)
@@ -207,7 +210,7 @@ export class IndexCells<K, V> {
       const reason = StoreError.is(error) ? error.reason : undefined
       if (reason?._tag !== "LimitExceeded" || reason.limit !== "keyBytes") {
         if (isNew) throw error
-        return Result.fail(cannotIndex(cellKey, `${whyNoKeys(this.kind, this.#options)}: ${String(error)}`))
+        return Result.fail(cannotIndex(cellKey, `${whyNoKeys(this.kind, this.options)}: ${String(error)}`))
       }
       // The codec knows only the limit of all stores. This store may have a lower one.
       length = reason.actual
@@ -223,11 +226,11 @@ export class IndexCells<K, V> {
 
   /** Returns the encoded index keys of an entry even if they can't be stored, as when they are too long. Else `undefined`. */
   wantedCellsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<Key> | undefined {
-    const entry = this.#decodeEntry(tx, cellKey, value)
+    const entry = this.decodeEntry(tx, cellKey, value)
     if (Result.isFailure(entry)) return undefined
     // `encodePart` throws if the cast is wrong.
     const encode = () =>
-      this.key.partsOf(this.#options.of(...entry.success)).map((part) => this.cells + encodePart(part as Part))
+      this.key.partsOf(this.options.of(...entry.success)).map((part) => this.cells + encodePart(part as Part))
     return Result.getOrUndefined(Result.try(encode))
   }
 
@@ -239,7 +242,7 @@ export class IndexCells<K, V> {
     const { codec } = reading.migrations[0]!
     // The earlier release declares the index alike, so this process's `of` stands for that of the release.
     const before = Result.try(() =>
-      this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.#entryKey.decode(cellKey, items.length))
+      this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.entryKey.decode(cellKey, items.length))
     )
     const isKept = (cells: ReadonlyArray<Key>) =>
       new Set(cells).size === found.success.size && cells.every((cell) => found.success.has(cell))
@@ -248,7 +251,7 @@ export class IndexCells<K, V> {
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
   protected encode(value: V, key: K): ReadonlyArray<Key> {
-    return this.#options.of(value, key).map((each) => this.key.encode(this.cells, each))
+    return this.options.of(value, key).map((each) => this.key.encode(this.cells, each))
   }
 
   /** Returns the length of the key under which a cell of an entry is stored. */
@@ -258,7 +261,7 @@ export class IndexCells<K, V> {
 
   /** Whether `encode` may use the key of an entry. */
   protected get needsEntryKey(): boolean {
-    return this.#options.of.length !== 1
+    return this.options.of.length !== 1
   }
 
   /**
@@ -267,8 +270,8 @@ export class IndexCells<K, V> {
    */
   cellsToRead(tx: TxView, cellKey: Key, value: Value | undefined): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
-    if (!this.#computed.has(tx)) this.#computed.set(tx, new Map())
-    const computed = this.#computed.get(tx)!
+    if (!this.computed.has(tx)) this.computed.set(tx, new Map())
+    const computed = this.computed.get(tx)!
     const known = computed.get(cellKey)
     const isSame = (other: Value) =>
       schemaNumberOf(other.bytes) === schemaNumberOf(value.bytes) &&
@@ -281,10 +284,10 @@ export class IndexCells<K, V> {
   }
 
   /** Returns the arguments of `of` for an entry. */
-  #decodeEntry(tx: TxView, cellKey: Key, value: Value): Result.Result<readonly [V, K], StoreError> {
+  private decodeEntry(tx: TxView, cellKey: Key, value: Value): Result.Result<readonly [V, K], StoreError> {
     const read = decodeOnce(this.base, tx, cellKey, value)
     if (Result.isFailure(read)) return Result.fail(read.failure)
-    const key = tryRead(() => this.#entryKey.decode(cellKey, this.base.items.length))
+    const key = tryRead(() => this.entryKey.decode(cellKey, this.base.items.length))
     // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
     // can be indexed all the same.
     if (Result.isFailure(key) && this.needsEntryKey) return Result.fail(key.failure)
@@ -292,10 +295,10 @@ export class IndexCells<K, V> {
   }
 
   /** Returns the index keys of an entry without encoding them, or none if this process can't compute them. */
-  #partsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
-    const entry = this.#decodeEntry(tx, cellKey, value)
+  private partsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
+    const entry = this.decodeEntry(tx, cellKey, value)
     try {
-      return Result.isFailure(entry) ? [] : this.key.partsOf(this.#options.of(...entry.success))
+      return Result.isFailure(entry) ? [] : this.key.partsOf(this.options.of(...entry.success))
     } catch {
       // The caller then asks `cellsOf`, which says what is wrong.
       return []
@@ -306,7 +309,7 @@ export class IndexCells<K, V> {
    * Whether a newer release has written a value, so that it may have fields that this process does not see. The
    * writer's `of` may have used these fields.
    */
-  #isNewer(tx: TxView, value: Value): boolean {
+  private isNewer(tx: TxView, value: Value): boolean {
     return (
       value.codec !== this.base.codec && this.base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
     )
@@ -332,7 +335,7 @@ export class IndexCells<K, V> {
     // its value, so that an interrupted take can write it back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
-    const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
+    const isKnown = old === undefined || (Result.isSuccess(known) && !this.isNewer(tx, old))
     if (!isKnown) flagAsStale(tx, this.staleFlags, entrySuffix)
     // If the old value has expired, another entry may have taken its unique keys since.
     const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
@@ -342,31 +345,31 @@ export class IndexCells<K, V> {
       beforeClaim(cellKey, claimed)
       for (const cell of claimed) {
         const other = this.otherHolder(tx, cell, entrySuffix)
-        if (other !== undefined) throw this.#notUnique(entrySuffix, other)
+        if (other !== undefined) throw this.notUnique(entrySuffix, other)
       }
     }
-    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix, next === undefined)
-    for (const cell of added) this.#add(tx, cell, entrySuffix, !hasCells)
+    for (const cell of before) if (!after.has(cell)) this.remove(tx, cell, entrySuffix, next === undefined)
+    for (const cell of added) this.add(tx, cell, entrySuffix, !hasCells)
   }
 
   /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
-  #remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
+  private remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
     if (!this.isUniqueCell(cell)) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
     // The entry is a duplicate, or is only pending, or has lost the key when it expired. If it comes back, it must be pending.
     if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
-    if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
+    if (this.hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }
 
   /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
-  #add(tx: TxView, cell: Key, entrySuffix: Key, mayBeDuplicate: boolean): void {
+  private add(tx: TxView, cell: Key, entrySuffix: Key, mayBeDuplicate: boolean): void {
     if (!this.isUniqueCell(cell)) return tx.set(cell + entrySuffix, presenceMarker)
     const value = tx.get(cell)
-    const owner = value && this.#rowOf({ key: cell, value })
+    const owner = value && this.rowOf({ key: cell, value })
     if (owner?.entrySuffix === entrySuffix) return
-    const status = owner === undefined ? "stale" : this.#statusOf(tx, owner)
+    const status = owner === undefined ? "stale" : this.statusOf(tx, owner)
     if (status === "stale" || status === "expired") {
       tx.set(cell, ownerValue(entrySuffix))
       if (mayBeDuplicate) tx.delete(cell + entrySuffix)
@@ -380,27 +383,27 @@ export class IndexCells<K, V> {
   store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
     for (const { entrySuffix, found, isLive } of entries) {
       for (const cell of Result.getOrElse(found, () => noCells))
-        if (isLive || !this.isUniqueCell(cell) || tx.get(cell) === undefined) this.#add(tx, cell, entrySuffix, true)
+        if (isLive || !this.isUniqueCell(cell) || tx.get(cell) === undefined) this.add(tx, cell, entrySuffix, true)
     }
   }
 
   /** Whether a flaw is recorded. Without one, the owner is the only entry that can have a unique key. */
-  #hasDuplicates(tx: TxView): boolean {
+  private hasDuplicates(tx: TxView): boolean {
     return tx.range(this.firstFlaw).length > 0
   }
 
   /** Fetches what `otherHolder` reads for these cells. */
   prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
     tx.prefetch(cells, [this.firstFlaw])
-    const ranges = this.#hasDuplicates(tx) ? cells.map(holdersOf) : []
+    const ranges = this.hasDuplicates(tx) ? cells.map(holdersOf) : []
     tx.prefetch([], ranges)
     const owners = cells.flatMap((key) => {
       const value = tx.get(key)
       return value === undefined ? [] : [{ key, value }]
     })
-    this.#prefetchStatus(
+    this.prefetchStatus(
       tx,
-      [...owners, ...ranges.flatMap((range) => tx.peek(range))].map((cell) => this.#rowOf(cell))
+      [...owners, ...ranges.flatMap((range) => tx.peek(range))].map((cell) => this.rowOf(cell))
     )
   }
 
@@ -415,7 +418,7 @@ export class IndexCells<K, V> {
       own.map(({ cell }) => cell),
       [this.firstFlaw]
     )
-    tx.prefetch(this.#hasDuplicates(tx) ? own.map(({ asDuplicate }) => asDuplicate) : [], [])
+    tx.prefetch(this.hasDuplicates(tx) ? own.map(({ asDuplicate }) => asDuplicate) : [], [])
   }
 
   /**
@@ -425,9 +428,9 @@ export class IndexCells<K, V> {
   otherHolder(tx: TxView, cell: Key, entrySuffix: Key): Key | undefined {
     const among = (cells: ReadonlyArray<Item>) =>
       cells
-        .map((each) => this.#rowOf(each))
-        .find((row) => row.entrySuffix !== entrySuffix && counts(this.#statusOf(tx, row)))?.entrySuffix
-    if (!this.#hasDuplicates(tx)) {
+        .map((each) => this.rowOf(each))
+        .find((row) => row.entrySuffix !== entrySuffix && counts(this.statusOf(tx, row)))?.entrySuffix
+    if (!this.hasDuplicates(tx)) {
       const value = tx.get(cell)
       return value && among([{ key: cell, value }])
     }
@@ -439,7 +442,7 @@ export class IndexCells<K, V> {
     }
   }
 
-  #notUnique(entrySuffix: Key, other: Key): StoreError {
+  private notUnique(entrySuffix: Key, other: Key): StoreError {
     const { name } = this
     return notUnique(
       `Entry ${formatEntry(entrySuffix)} of map ${JSON.stringify(this.base.name)} has the same ${name} as entry ${formatEntry(other)}. Nothing was written. Choose another one, or change that entry first`,
@@ -492,12 +495,12 @@ export class IndexCells<K, V> {
 
   /** Returns the suffixes of the entries whose records the store lacks. */
   lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const rest = this.isUnique ? this.#withoutOwners(tx, records) : records
+    const rest = this.isUnique ? this.withoutOwners(tx, records) : records
     tx.prefetch(rest, [])
     return rest.filter((record) => tx.get(record) === undefined).map((record) => this.splitRecord(record)[1])
   }
 
-  #withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  private withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const pairs = records.map((record) => this.splitRecord(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
@@ -520,7 +523,7 @@ export class IndexCells<K, V> {
     const failed: Array<Key> = []
     const records = entrySuffixes.flatMap((entrySuffix) => {
       const value = tx.get(items + entrySuffix)
-      if (value === undefined || this.#mayHaveExpired(tx, value)) return []
+      if (value === undefined || this.mayHaveExpired(tx, value)) return []
       const found = this.cellsToRead(tx, items + entrySuffix, value)
       if (Result.isSuccess(found)) return this.recordsOf(entrySuffix, found.success).slice(-maxCells)
       // If this process can't decode the entry, it trusts the process that could.
@@ -539,7 +542,7 @@ export class IndexCells<K, V> {
    * Whether an entry may have expired for any process. An expired entry loses its unique keys to other entries, and the
    * clocks of their writers may be ahead. So a missing cell of such an entry proves nothing.
    */
-  #mayHaveExpired(tx: TxView, value: Value): boolean {
+  private mayHaveExpired(tx: TxView, value: Value): boolean {
     const expiry = expiryOf(value)
     return expiry !== undefined && expiry <= tx.nowMillis() + (this.isUnique ? maxSkewMillis : 0)
   }
@@ -552,7 +555,7 @@ export class IndexCells<K, V> {
 
   /** Returns the error for an entry whose stored index keys are not those of this process. */
   differsAt(entrySuffix: Key): StoreError {
-    const next = (this.#options.version ?? 1) + 1
+    const next = (this.options.version ?? 1) + 1
     const [what, code] = this.kind === "total" ? ["keys or another amount", "`of`, its `sum`"] : ["keys", "`of`"]
     return schemaMismatch(
       `The ${this.label} has other ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code} or a migration has changed. Nothing was read or written. ` +
@@ -563,18 +566,18 @@ export class IndexCells<K, V> {
 
   /** Whether this process can decode an entry. If it then finds no index keys for the entry, `of` is the reason. */
   canDecode(tx: TxView, cellKey: Key, value: Value): boolean {
-    return Result.isSuccess(this.#decodeEntry(tx, cellKey, value))
+    return Result.isSuccess(this.decodeEntry(tx, cellKey, value))
   }
 
   // Reads ------------------------------------------------------------------------------------------------------------
 
-  #rowOf(cell: Item): Row {
+  private rowOf(cell: Item): Row {
     const { entrySuffix, next, part } = splitIndexCell(cell, this.cells.length)
     return { key: cell.key, part, next, entrySuffix, cellKey: this.base.items + entrySuffix }
   }
 
-  /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
-  #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
+  /** Fetches what `statusOf` reads: the entries, and the cells of the owners beside duplicates. */
+  private prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
     const keys = rows.map(({ cellKey }) => cellKey)
     for (const hint of this.hints.toFetch(keys)) keys.push(hint)
     if (this.isUnique)
@@ -583,7 +586,7 @@ export class IndexCells<K, V> {
   }
 
   /** Compares an index cell with its entry. */
-  #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
+  private statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
     if (this.base.isExpired(tx, value, cellKey)) return "expired"
@@ -592,12 +595,12 @@ export class IndexCells<K, V> {
       const owner = tx.get(key.slice(0, next))
       if (owner !== undefined && ownerIn(owner) === entrySuffix) return "stale"
     }
-    if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
+    if (this.indexKeys.includes(tx, cellKey, value, part)) return "current"
     const found = this.cellsOf(tx, cellKey, value)
     if (Result.isFailure(found))
       return this.wantedCellsOf(tx, cellKey, value)?.includes(key.slice(0, next)) === false ? "hidden" : "trusted"
     if (found.success.has(key.slice(0, next))) return "current"
-    return this.#isNewer(tx, value) ? "hidden" : "stale"
+    return this.isNewer(tx, value) ? "hidden" : "stale"
   }
 
   /**
@@ -605,8 +608,8 @@ export class IndexCells<K, V> {
    * entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale because `of` has changed.
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
-    const statusOf = (row: Row) => (skipped?.has(row.cellKey) === true ? "hidden" : this.#statusOf(tx, row))
-    return this.#find(tx, range, () => true, statusOf).map(({ cellKey, key }) => ({
+    const statusOf = (row: Row) => (skipped?.has(row.cellKey) === true ? "hidden" : this.statusOf(tx, row))
+    return this.find(tx, range, () => true, statusOf).map(({ cellKey, key }) => ({
       key,
       item: { key: cellKey, value: tx.get(cellKey)! }
     }))
@@ -635,21 +638,26 @@ export class IndexCells<K, V> {
     const hasExpiredEntry =
       first !== undefined && hasExpired(tx, decodePart(first.key, this.base.index.length).part as number)
     const statusOf = (row: Row): Status => {
-      if (isFlagged(row)) return this.#statusOf(tx, row)
+      if (isFlagged(row)) return this.statusOf(tx, row)
       return hasExpiredEntry && this.base.getLive(tx, row.cellKey) === undefined ? "expired" : "current"
     }
-    return this.#find(tx, range, (row) => hasExpiredEntry || isFlagged(row), statusOf)
+    return this.find(tx, range, (row) => hasExpiredEntry || isFlagged(row), statusOf)
   }
 
   /** Returns the rows of a range that count. Removes some of the stale cells that it passes, so that they don't pile up. */
-  #find(tx: TxView, range: CellRange, needsEntry: (row: Row) => boolean, statusOf: (row: Row) => Status): Array<Row> {
+  private find(
+    tx: TxView,
+    range: CellRange,
+    needsEntry: (row: Row) => boolean,
+    statusOf: (row: Row) => Status
+  ): Array<Row> {
     const { limit = Infinity, reverse } = range
     const out: Array<Row> = []
     const stale: Array<Row> = []
     let { end, start } = range
     for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
-      const rows = tx.range({ start, end, limit: count, reverse }).map((cell) => this.#rowOf(cell))
-      this.#prefetchStatus(tx, rows.filter(needsEntry))
+      const rows = tx.range({ start, end, limit: count, reverse }).map((cell) => this.rowOf(cell))
+      this.prefetchStatus(tx, rows.filter(needsEntry))
       for (const row of rows) {
         if (out.length === limit) break
         const status = statusOf(row)
@@ -660,7 +668,7 @@ export class IndexCells<K, V> {
       if (reverse === true) end = rows.at(-1)!.key
       else start = successor(rows.at(-1)!.key)
     }
-    this.#removeStale(tx, stale)
+    this.removeStale(tx, stale)
     return out
   }
 
@@ -668,9 +676,9 @@ export class IndexCells<K, V> {
    * Deletes stale cells. Throws `StoreError` (`SchemaMismatch`) instead if they only look stale, because this process
    * has another `of` than their writer.
    */
-  #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
+  private removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
-    const [surplus] = this.#unflagged(tx, stale)
+    const [surplus] = this.unflagged(tx, stale)
     const suffixes = stale.map(({ entrySuffix }) => entrySuffix)
     const mismatch = surplus === undefined ? this.compare(tx, suffixes) : this.differsAt(surplus)
     if (mismatch !== undefined) throw mismatch
@@ -678,27 +686,27 @@ export class IndexCells<K, V> {
   }
 
   /** Returns the suffixes of those stale cells that have no stale flag. By the invariant, a different `of` has written them. */
-  #unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
+  private unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
     const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
     tx.prefetch(staleFlags, [])
     return stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
   }
 
   /** Compares cells with their entries. The transaction has only peeked at them, so this reads them again. */
-  #byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
+  private byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
     const keys = cells.map(({ key }) => key)
     tx.prefetch(keys, [])
     const rows = keys.flatMap((key) => {
       const value = tx.get(key)
-      return value === undefined ? [] : [this.#rowOf({ key, value })]
+      return value === undefined ? [] : [this.rowOf({ key, value })]
     })
-    this.#prefetchStatus(tx, rows)
-    return Object.groupBy(rows, (row) => this.#statusOf(tx, row))
+    this.prefetchStatus(tx, rows)
+    return Object.groupBy(rows, (row) => this.statusOf(tx, row))
   }
 
   /** Returns the suffixes of those cells that this process's `of` does not give, and that no stale flag explains. */
   surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
-    return this.#unflagged(tx, this.#byStatus(tx, cells).stale ?? [])
+    return this.unflagged(tx, this.byStatus(tx, cells).stale ?? [])
   }
 
   /**
@@ -706,9 +714,9 @@ export class IndexCells<K, V> {
    * flags that must stay, because this process can't tell whether a cell is stale.
    */
   removeFlagged(tx: TxView, cells: ReadonlyArray<Item>, staleFlags: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
-    const flagged = cells.filter((cell) => staleFlags.has(staleFlagOf(this.#rowOf(cell).entrySuffix)))
-    const { expired = [], hidden = [], stale = [], trusted = [] } = this.#byStatus(tx, flagged)
-    this.#removeStale(tx, stale)
+    const flagged = cells.filter((cell) => staleFlags.has(staleFlagOf(this.rowOf(cell).entrySuffix)))
+    const { expired = [], hidden = [], stale = [], trusted = [] } = this.byStatus(tx, flagged)
+    this.removeStale(tx, stale)
     return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => staleFlagOf(entrySuffix))
   }
 }

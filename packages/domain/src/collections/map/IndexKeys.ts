@@ -32,32 +32,32 @@ const isSamePart = (own: unknown, stored: Part): boolean => {
 const isBytesOrStamp = (own: unknown): own is Part => own instanceof Uint8Array || Stamp.is(own)
 
 export class IndexKeys {
-  readonly #partsOf: PartsOf
-  #remembered = new WeakMap<Value, { readonly cellKey: Key; readonly parts: ReadonlyArray<unknown> }>()
-  #count = 0
+  private readonly partsOf: PartsOf
+  private remembered = new WeakMap<Value, { readonly cellKey: Key; readonly parts: ReadonlyArray<unknown> }>()
+  private count = 0
 
   constructor(partsOf: PartsOf) {
-    this.#partsOf = partsOf
+    this.partsOf = partsOf
   }
 
   /** Whether `of` returns `part` for an entry. Also returns `false` if this process can't compute the entry's keys. */
   includes(tx: TxView, cellKey: Key, value: Value, part: Part): boolean {
-    const known = this.#remembered.get(value)
+    const known = this.remembered.get(value)
     // `of` also gets the key of the entry, and one value may be stored under several keys.
-    const parts = known?.cellKey === cellKey ? known.parts : this.#compute(tx, cellKey, value)
+    const parts = known?.cellKey === cellKey ? known.parts : this.compute(tx, cellKey, value)
     for (let i = 0; i < parts.length; i++) if (isSamePart(parts[i], part)) return true
     return false
   }
 
-  #compute(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
-    const parts = this.#partsOf(tx, cellKey, value)
+  private compute(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
+    const parts = this.partsOf(tx, cellKey, value)
     if (parts.length < minRememberedKeys) return parts
-    if ((this.#count += parts.length) > maxRememberedKeys) {
-      this.#remembered = new WeakMap()
-      this.#count = parts.length
+    if ((this.count += parts.length) > maxRememberedKeys) {
+      this.remembered = new WeakMap()
+      this.count = parts.length
     }
     // `of` may return an array that it uses again, so this keeps a copy.
-    this.#remembered.set(value, { cellKey, parts: parts.slice() })
+    this.remembered.set(value, { cellKey, parts: parts.slice() })
     return parts
   }
 }

@@ -129,33 +129,33 @@ export class IndexRecords {
    * of their own.
    */
   readonly listKey: Key
-  readonly #base: Collection<any>
+  private readonly base: Collection<any>
   /**
    * The answers of `isBeforeMigration`, which `migrate` asks for each entry. An id is the hash of a definition, so an
    * answer holds in every store.
    */
-  readonly #isBefore = new Map<number, boolean>()
-  #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
+  private readonly isBefore = new Map<number, boolean>()
+  private cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
 
   constructor(base: Collection<any>) {
-    this.#base = base
+    this.base = base
     this.listKey = generationsKey(base.meta)
   }
 
   /** Returns all generations, the oldest first. */
   list(tx: TxView): ReadonlyArray<Generation> {
-    return this.#decode(tx.get(this.listKey))
+    return this.decode(tx.get(this.listKey))
   }
 
   /** Like `list`, for a writer that declares no index. Most maps have no index, and then this costs no round trip. */
   listToWrite(tx: TxView): ReadonlyArray<Generation> {
-    return this.#decode(getUsuallyAbsent(tx, this.listKey))
+    return this.decode(getUsuallyAbsent(tx, this.listKey))
   }
 
-  #decode(value: Value | undefined): ReadonlyArray<Generation> {
+  private decode(value: Value | undefined): ReadonlyArray<Generation> {
     if (value === undefined) return none
-    if (this.#cached?.of !== value) this.#cached = { of: value, list: generationsOf(value) }
-    return this.#cached.list
+    if (this.cached?.of !== value) this.cached = { of: value, list: generationsOf(value) }
+    return this.cached.list
   }
 
   stateOf(tx: TxView, id: number): Generation["state"] | undefined {
@@ -165,22 +165,22 @@ export class IndexRecords {
   /** Returns how far a build is, or `undefined` before its start and after its end. */
   progressOf(tx: TxView, generation: Pick<Generation, "id" | "name">): BuildProgress | undefined {
     if (this.stateOf(tx, generation.id) !== "building") return undefined
-    const stored = tx.get(cellPrefix(this.#base.meta, "build", generation))
+    const stored = tx.get(cellPrefix(this.base.meta, "build", generation))
     return stored && (jsonOf(stored) as BuildProgress)
   }
 
-  #definitionKey(id: number): Key {
+  private definitionKey(id: number): Key {
     return this.listKey + encodePart(id)
   }
 
   definitionOf(tx: TxView, id: number): Definition | undefined {
-    const value = tx.get(this.#definitionKey(id))
+    const value = tx.get(this.definitionKey(id))
     return value && (jsonOf(value) as Definition)
   }
 
   /** Adds this process's Schema and migrations to the declared part of a definition. */
-  #complete(tx: TxView, declared: DeclaredDefinition): Definition {
-    const { codec, registration } = this.#base
+  private complete(tx: TxView, declared: DeclaredDefinition): Definition {
+    const { codec, registration } = this.base
     return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
   }
 
@@ -189,29 +189,29 @@ export class IndexRecords {
    * without that migration.
    */
   isBeforeMigration(tx: TxView, id: number): boolean {
-    const known = this.#isBefore.get(id)
+    const known = this.isBefore.get(id)
     if (known !== undefined) return known
     const stored = this.definitionOf(tx, id)
     if (stored === undefined) return false
-    const isBefore = this.#base.registration.migrations.some(
+    const isBefore = this.base.registration.migrations.some(
       ({ shape }) => ShapeOrder.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
     )
-    this.#isBefore.set(id, isBefore)
+    this.isBefore.set(id, isBefore)
     return isBefore
   }
 
   /** Returns the generation that this process uses for an index, if there is one. */
   find(tx: TxView, declared: DeclaredDefinition): Generation | undefined {
-    const own = this.#complete(tx, declared)
+    const own = this.complete(tx, declared)
     const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
     tx.prefetch(
-      named.map(({ id }) => this.#definitionKey(id)),
+      named.map(({ id }) => this.definitionKey(id)),
       []
     )
     return named.find(({ id }) => {
       const stored = this.definitionOf(tx, id)
       if (stored === undefined || !fits(stored, own)) return false
-      return !stored.hintedSchemas?.some((number) => this.#base.values.readingOf(tx, number)?.how === "migrate")
+      return !stored.hintedSchemas?.some((number) => this.base.values.readingOf(tx, number)?.how === "migrate")
     })
   }
 
@@ -222,10 +222,10 @@ export class IndexRecords {
 
   /** Returns the generation that `add` would add, and its definition. */
   plan(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending) {
-    const own = { ...this.#complete(tx, declared), verifiedCode: [code], mends }
+    const own = { ...this.complete(tx, declared), verifiedCode: [code], mends }
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
-    let id = murmur3(JSON.stringify([this.#base.name, own]))
+    let id = murmur3(JSON.stringify([this.base.name, own]))
     while (this.stateOf(tx, id) !== undefined) id++
     const { isTotal, isUnique, name, version } = own
     const generation: Generation = { id, name, version, isUnique, isTotal, state: "building" }
@@ -236,10 +236,10 @@ export class IndexRecords {
   add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
     const { definition, generation } = this.plan(tx, declared, code, mends)
     for (const { hintsFrom = [], id } of this.predecessorsOf(tx, declared))
-      this.#change(tx, id, { hintsFrom: [...new Set([...hintsFrom, generation.id])] })
+      this.change(tx, id, { hintsFrom: [...new Set([...hintsFrom, generation.id])] })
     tx.set(this.listKey, jsonValue([...this.list(tx), generation]))
-    tx.set(this.#definitionKey(generation.id), jsonValue(definition))
-    tx.delete(cellPrefix(this.#base.meta, "build", generation))
+    tx.set(this.definitionKey(generation.id), jsonValue(definition))
+    tx.delete(cellPrefix(this.base.meta, "build", generation))
     return generation
   }
 
@@ -247,7 +247,7 @@ export class IndexRecords {
 
   /** Returns the generations of the releases from which this process migrates forward. */
   ofEarlierReleases(tx: TxView): ReadonlyArray<Generation> {
-    const isEarlier = ({ migrations }: Definition) => !includesAll(migrations, this.#base.registration.migratedFrom(tx))
+    const isEarlier = ({ migrations }: Definition) => !includesAll(migrations, this.base.registration.migratedFrom(tx))
     return this.list(tx).filter(
       ({ id, state }) => state !== "dropping" && this.isBeforeMigration(tx, id) && isEarlier(this.definitionOf(tx, id)!)
     )
@@ -262,7 +262,7 @@ export class IndexRecords {
     const alike = this.ofEarlierReleases(tx).filter(
       ({ id, name }) => name === declared.name && isDeclaredAlike(this.definitionOf(tx, id)!, declared)
     )
-    return alike.length > 0 && tx.peek({ ...rangeWithin(this.#base.items), limit: 1 }).length > 0 ? alike : none
+    return alike.length > 0 && tx.peek({ ...rangeWithin(this.base.items), limit: 1 }).length > 0 ? alike : none
   }
 
   /** Returns the generations in which the users of generation `id` leave hints. */
@@ -277,7 +277,7 @@ export class IndexRecords {
   /** Records that an entry has other keys in generation `id` than in an earlier release. */
   stopHints(tx: TxView, id: number): void {
     for (const earlier of this.hintedBy(tx, id))
-      this.#change(tx, earlier.id, { hintsFrom: earlier.hintsFrom!.filter((each) => each !== id) })
+      this.change(tx, earlier.id, { hintsFrom: earlier.hintsFrom!.filter((each) => each !== id) })
   }
 
   addHintedSchemas(tx: TxView, id: number, numbers: ReadonlySet<number>): void {
@@ -313,14 +313,14 @@ export class IndexRecords {
     const stored = this.definitionOf(tx, id)
     const next = { ...stored, ...change }
     if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))
-      tx.set(this.#definitionKey(id), jsonValue(next))
+      tx.set(this.definitionKey(id), jsonValue(next))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {
-    this.#change(tx, id, { state })
+    this.change(tx, id, { state })
   }
 
-  #change(tx: TxView, id: number, change: Partial<Generation>): void {
+  private change(tx: TxView, id: number, change: Partial<Generation>): void {
     tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, ...change } : each))))
   }
 
@@ -331,7 +331,7 @@ export class IndexRecords {
   abandon(tx: TxView, isMapEmpty: boolean): void {
     for (const generation of this.list(tx)) {
       if (!isMapEmpty && generation.state !== "dropping") this.setState(tx, generation.id, "dropping")
-      if (isMapEmpty && generation.state === "dropping") this.#forget(tx, generation)
+      if (isMapEmpty && generation.state === "dropping") this.forget(tx, generation)
     }
   }
 
@@ -341,20 +341,20 @@ export class IndexRecords {
     if (generation?.state !== "dropping") return true
     for (const kind of cellKindsOf(generation)) {
       // No process writes these cells any more, so the commit need not validate them.
-      const cells = tx.peek({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
+      const cells = tx.peek({ ...rangeWithin(cellPrefix(this.base.meta, kind, generation)), limit })
       if (cells.length === 0) continue
       tx.deleteRange(cells[0]!.key, successor(cells.at(-1)!.key))
       return false
     }
-    this.#forget(tx, generation)
+    this.forget(tx, generation)
     return true
   }
 
-  #forget(tx: TxView, generation: Generation): void {
+  private forget(tx: TxView, generation: Generation): void {
     const rest = this.list(tx).filter(({ id }) => id !== generation.id)
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))
-    tx.delete(this.#definitionKey(generation.id))
-    tx.delete(cellPrefix(this.#base.meta, "build", generation))
+    tx.delete(this.definitionKey(generation.id))
+    tx.delete(cellPrefix(this.base.meta, "build", generation))
   }
 }

@@ -94,10 +94,10 @@ export class MapIndexes<K, V> {
   readonly records: IndexRecords
   readonly declared: ReadonlyArray<Declared<K, V>>
   /** The names of the declared totals. */
-  readonly #totals: ReadonlyArray<string>
-  readonly #byStore = new WeakMap<object, InStore<K, V>>()
-  readonly #declarations: Declarations<K, V>
-  readonly #opening: Opening<any>
+  private readonly totals: ReadonlyArray<string>
+  private readonly byStore = new WeakMap<object, InStore<K, V>>()
+  private readonly declarations: Declarations<K, V>
+  private readonly opening: Opening<any>
 
   constructor(
     base: Collection<V>,
@@ -106,8 +106,8 @@ export class MapIndexes<K, V> {
     opening: Opening<any> = base.registration
   ) {
     const { indexes = {}, totals = {} } = declarations
-    this.#declarations = declarations
-    this.#opening = opening
+    this.declarations = declarations
+    this.opening = opening
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
@@ -137,8 +137,8 @@ export class MapIndexes<K, V> {
       ),
       ...Object.entries(totals).map(([name, options]) => declare(name, options, { isUnique: false, isTotal: true }))
     ]
-    this.#totals = Object.keys(totals)
-    for (const name of this.#totals) {
+    this.totals = Object.keys(totals)
+    for (const name of this.totals) {
       const total = `The total ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`
       if (Object.hasOwn(indexes, name)) throw new RangeError(`${total} has the name of an index. Rename one of them`)
       if (base.timeToLiveMillis !== Infinity)
@@ -154,7 +154,7 @@ export class MapIndexes<K, V> {
   catchUp(name?: string): Effect.Effect<void, StoreError, any> {
     const wanted = this.operation((tx) =>
       this.declared.filter((each) =>
-        name === undefined ? this.#isNeededToWrite(tx, each) : each.definition.name === name
+        name === undefined ? this.isNeededToWrite(tx, each) : each.definition.name === name
       )
     )
     const complete = outsideTransactions(Effect.flatMap(wanted, (all) => this.untilComplete(all)))
@@ -166,7 +166,7 @@ export class MapIndexes<K, V> {
   }
 
   /** Whether a write needs this index to be complete: to check unique keys, or to give hints. */
-  #isNeededToWrite(tx: TxView, { definition: { isUnique, name } }: Declared<K, V>): boolean {
+  private isNeededToWrite(tx: TxView, { definition: { isUnique, name } }: Declared<K, V>): boolean {
     const index = this.usedIn(tx, name)
     return isUnique || (index !== undefined && this.records.givesHints(tx, index.id))
   }
@@ -187,18 +187,18 @@ export class MapIndexes<K, V> {
     )
   }
 
-  #inStore(tx: TxView): InStore<K, V> {
-    const known = this.#byStore.get(tx.store) ?? {
+  private inStore(tx: TxView): InStore<K, V> {
+    const known = this.byStore.get(tx.store) ?? {
       indexes: new Map(),
       background: new BackgroundWork(engineIn(tx), this.base.store)
     }
-    this.#byStore.set(tx.store, known)
+    this.byStore.set(tx.store, known)
     return known
   }
 
   /** Returns the generation that this process uses for an index, if it has found or added that generation already. */
   usedIn(tx: TxView, name: string): IndexCells<K, V> | undefined {
-    return this.#byStore.get(tx.store)?.indexes.get(name)
+    return this.byStore.get(tx.store)?.indexes.get(name)
   }
 
   /** Returns a complete index. Throws `outdatedIndex` if it must be built first, or `StoreError` (`SchemaMismatch`). */
@@ -224,12 +224,12 @@ export class MapIndexes<K, V> {
       evictAtEnd(tx, (key) => prefixes.some((prefix) => key.startsWith(prefix)))
       return result
     }
-    return Operation.make(store, "index", step, this.#opening)
+    return Operation.make(store, "index", step, this.opening)
   }
 
   /** Returns the same indexes for `Migrations.check`, whose operations must not record the map's migrations. */
   toCheck(): MapIndexes<K, V> {
-    return new MapIndexes(this.base, this.key, this.#declarations, this.base.registration.openingTo("check"))
+    return new MapIndexes(this.base, this.key, this.declarations, this.base.registration.openingTo("check"))
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------
@@ -243,12 +243,17 @@ export class MapIndexes<K, V> {
    *   entries.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
-    for (const update of this.#updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
+    for (const update of this.updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
   }
 
   /** Checks the indexes, and returns what a change of an entry must do for them. That holds until the operation ends. */
-  #updatesIn(tx: TxView, hasNewValues: boolean, by?: ChangedBy, prepared?: Prepared<K, V>): ReadonlyArray<Update> {
-    const generations = this.#listToWrite(tx)
+  private updatesIn(
+    tx: TxView,
+    hasNewValues: boolean,
+    by?: ChangedBy,
+    prepared?: Prepared<K, V>
+  ): ReadonlyArray<Update> {
+    const generations = this.listToWrite(tx)
     if (hasNewValues && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
     }
@@ -259,10 +264,10 @@ export class MapIndexes<K, V> {
       const isUsed = index?.id === generation.id && index.mismatch === undefined
       if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
       if (isUsed && index.verified !== "none" && generation.state === "ready")
-        updates.push(this.#updateOf(tx, index, prepared))
-      else updates.push((cellKey, before, after) => this.#setPending(tx, generation, cellKey, before, after))
+        updates.push(this.updateOf(tx, index, prepared))
+      else updates.push((cellKey, before, after) => this.setPending(tx, generation, cellKey, before, after))
       if (generation.hintsFrom !== undefined)
-        updates.push((cellKey, before, after) => this.#updateHint(tx, generation, index, cellKey, before, after))
+        updates.push((cellKey, before, after) => this.updateHint(tx, generation, index, cellKey, before, after))
     }
     return updates
   }
@@ -271,7 +276,7 @@ export class MapIndexes<K, V> {
    * Returns the update of a complete index that this process uses. Before the update checks a unique key, it indexes
    * the pending entries, because one of them may have that key.
    */
-  #updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
+  private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
     // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look again.
     let mayHavePending = true
     const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
@@ -280,7 +285,7 @@ export class MapIndexes<K, V> {
         tx.prefetch(cells, [Entries.firstPending(index), index.firstFlaw])
       }
       mayHavePending &&= tx.range(Entries.firstPending(index)).length > 0
-      if (mayHavePending) this.#catchUpExcept(tx, index, cellKey, cells)
+      if (mayHavePending) this.catchUpExcept(tx, index, cellKey, cells)
     }
     return (cellKey, before, after) => {
       const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
@@ -289,7 +294,7 @@ export class MapIndexes<K, V> {
   }
 
   /** Replaces an entry's hint in the generation `earlier`, or removes it. `index` is the one of that name that this process uses. */
-  #updateHint(
+  private updateHint(
     tx: TxView,
     earlier: Generation,
     index: IndexCells<K, V> | undefined,
@@ -311,12 +316,15 @@ export class MapIndexes<K, V> {
     setHint(tx, base, earlier, cellKey, hint, after === undefined)
   }
 
-  #listToWrite(tx: TxView): ReadonlyArray<Generation> {
+  private listToWrite(tx: TxView): ReadonlyArray<Generation> {
     return this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
   }
 
   /** Returns the keys of the shares that entries have in some totals. */
-  #sharesOf(totals: ReadonlyArray<Pick<Generation, "id" | "name">>, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  private sharesOf(
+    totals: ReadonlyArray<Pick<Generation, "id" | "name">>,
+    cellKeys: ReadonlyArray<Key>
+  ): ReadonlyArray<Key> {
     const { items, meta } = this.base
     return totals.flatMap((total) => {
       const shares = cellPrefix(meta, "totalShare", total)
@@ -325,18 +333,18 @@ export class MapIndexes<K, V> {
   }
 
   /** Returns the keys that a change reads of some entries: their own, and those of their shares and hints. */
-  #keysOfEntries(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  private keysOfEntries(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
     if (this.declared.length === 0) return cellKeys
-    const totals = this.#totals.flatMap((name) => this.usedIn(tx, name) ?? [])
-    return [...cellKeys, ...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
+    const totals = this.totals.flatMap((name) => this.usedIn(tx, name) ?? [])
+    return [...cellKeys, ...this.sharesOf(totals, cellKeys), ...this.hintsOf(tx, cellKeys)]
   }
 
-  #hintsOf(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  private hintsOf(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
     return this.declared.flatMap(({ definition }) => this.usedIn(tx, definition.name)?.hints.toFetch(cellKeys) ?? [])
   }
 
   /** Returns the unique indexes that this process uses. */
-  #uniqueIn(tx: TxView): ReadonlyArray<IndexCells<K, V>> {
+  private uniqueIn(tx: TxView): ReadonlyArray<IndexCells<K, V>> {
     return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
   }
 
@@ -344,15 +352,15 @@ export class MapIndexes<K, V> {
   prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
     if (items.length === 0) return
     const cellKeys = items.map(({ key }) => key)
-    const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    const keys = [...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
+    const totals = this.listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
+    const keys = [...this.sharesOf(totals, cellKeys), ...this.hintsOf(tx, cellKeys)]
     if (keys.length > 0) tx.prefetch(keys, [])
-    for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, items)
+    for (const index of this.uniqueIn(tx)) index.prefetchOwn(tx, items)
   }
 
   /** Reads what `update` will for `migrate`. A later fetch would make the step convert all its values again. */
   prefetchRewrite(tx: TxView): void {
-    for (const { id } of this.#listToWrite(tx)) this.records.isBeforeMigration(tx, id)
+    for (const { id } of this.listToWrite(tx)) this.records.isBeforeMigration(tx, id)
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
@@ -365,13 +373,13 @@ export class MapIndexes<K, V> {
    * trip, because the write will need them.
    */
   readToWrite(tx: TxView, cellKey: Key): Value | undefined {
-    if (this.declared.length > 0) tx.prefetch([...this.#keysOfEntries(tx, [cellKey]), this.records.listKey], [])
+    if (this.declared.length > 0) tx.prefetch([...this.keysOfEntries(tx, [cellKey]), this.records.listKey], [])
     return tx.get(cellKey)
   }
 
   /** Lets `readToWrite` guess that an entry is new. No function of the caller may get its result. */
   assumeNew(tx: TxView, cellKey: Key): void {
-    assumeNew(tx, this.base.items, this.#keysOfEntries(tx, [cellKey]))
+    assumeNew(tx, this.base.items, this.keysOfEntries(tx, [cellKey]))
   }
 
   /**
@@ -383,10 +391,10 @@ export class MapIndexes<K, V> {
   prepare(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): Hooks["beforeChange"] {
     if (writes.length === 0) return undefined
     const keys = writes.map(([cellKey]) => cellKey)
-    const unique = this.#uniqueIn(tx)
+    const unique = this.uniqueIn(tx)
     const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
     const claimed = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
-    const own = this.#keysOfEntries(tx, keys).concat(...claimed)
+    const own = this.keysOfEntries(tx, keys).concat(...claimed)
     const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
     assumeNew(tx, this.base.items, own)
     tx.prefetch(this.declared.length === 0 ? own : [...own, this.records.listKey], ranges)
@@ -395,7 +403,7 @@ export class MapIndexes<K, V> {
       index.prefetchHolders(tx, claimed[i]!)
     }
     let position = 0
-    const updates = this.#updatesIn(tx, true, undefined, (index) => found[unique.indexOf(index)]?.[position])
+    const updates = this.updatesIn(tx, true, undefined, (index) => found[unique.indexOf(index)]?.[position])
     return (_, cellKey, before, after) => {
       for (const update of updates) update(cellKey, before, after)
       position++
@@ -407,7 +415,7 @@ export class MapIndexes<K, V> {
    * process can't index one of them, and that entry might have a `claimed` key. The entry `replaced` is exempt, since it
    * is being overwritten. So is an entry for which `of` fails: it gets a key only by a write, which is checked.
    */
-  #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
+  private catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
       const cellKey = this.base.items + entry.entrySuffix
       const mayShare =
@@ -420,7 +428,7 @@ export class MapIndexes<K, V> {
    * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
    * for an old one. In a total, a removed entry loses its share at once.
    */
-  #setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
+  private setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
     const isRemoved = after === undefined
     const entrySuffix = cellKey.slice(items.length)
@@ -492,19 +500,19 @@ export class MapIndexes<K, V> {
   }
 
   /** Finds or adds the generation of an index, and uses it from now on. */
-  #choose(
+  private choose(
     declared: Declared<K, V>,
     indexes: InStore<K, V>["indexes"]
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
     const { code, definition } = declared
     const add = this.operation((tx) => this.records.find(tx, definition) ?? this.records.add(tx, definition, code))
     return Effect.flatMap(this.find(declared), (index) => {
-      if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
+      if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
       indexes.set(definition.name, index)
       const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
       index.onStaleFlags = (tx) =>
-        void (index.verified === "all" && this.#inStore(tx).background.schedule(index.staleFlags, tidy))
-      index.onBacklog = (tx) => this.#inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))
+        void (index.verified === "all" && this.inStore(tx).background.schedule(index.staleFlags, tidy))
+      index.onBacklog = (tx) => this.inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))
       return Effect.succeed(index)
     })
   }
@@ -525,13 +533,13 @@ export class MapIndexes<K, V> {
    * background. A process that can't add an index can still use the map and its other indexes.
    */
   readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
-    const inStore = yield* this.operation((tx) => this.#inStore(tx))
+    const inStore = yield* this.operation((tx) => this.inStore(tx))
     const { background, indexes } = inStore
     const steps = Effect.gen({ self: this }, function* () {
-      for (const declared of this.declared) yield* this.ifAllowed(this.#choose(declared, indexes))
+      for (const declared of this.declared) yield* this.ifAllowed(this.choose(declared, indexes))
       const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
-      if (isBuilding === true) background.schedule("build", this.#build(inStore))
-      yield* this.#verifyNewCode(indexes)
+      if (isBuilding === true) background.schedule("build", this.build(inStore))
+      yield* this.verifyNewCode(indexes)
     })
     // Opening may take longer than the time limit of every request. So if a request is interrupted, the background
     // finishes the opening.
@@ -546,7 +554,7 @@ export class MapIndexes<K, V> {
   })
 
   /** Waits for the build of all indexes that this process uses. They share one pass. */
-  #build({ background, indexes }: InStore<K, V>): Work<Overflows> {
+  private build({ background, indexes }: InStore<K, V>): Work<Overflows> {
     return background.join(
       "build",
       Effect.suspend(() => build(this, [...indexes.values()]))
@@ -554,7 +562,7 @@ export class MapIndexes<K, V> {
   }
 
   /** Compares the indexes whose code is new to the store with a sample, and with all other entries in the background. */
-  #verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
+  private verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
     const chosen = (): Chosen =>
       new Map(
         this.declared.flatMap((declared) => {
@@ -567,7 +575,7 @@ export class MapIndexes<K, V> {
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
       const rest = Effect.suspend(() => verifyRest(this, chosen()))
-      yield* this.operation((tx) => this.#inStore(tx).background.schedule("verify", rest))
+      yield* this.operation((tx) => this.inStore(tx).background.schedule("verify", rest))
     })
   }
 
@@ -590,37 +598,38 @@ export class MapIndexes<K, V> {
   /** Waits until some indexes are built and up to date. An interruption ends only the wait. It must not run in a transaction. */
   untilComplete(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
     return Effect.gen({ self: this }, function* () {
-      const { background } = yield* this.operation((tx) => this.#inStore(tx))
-      for (const each of wanted) yield* background.join(`complete ${each.definition.name}`, this.#complete(each, true))
+      const { background } = yield* this.operation((tx) => this.inStore(tx))
+      for (const each of wanted)
+        yield* background.join(`complete ${each.definition.name}`, this.completeOne(each, true))
     })
   }
 
   /** Like `untilComplete` for all indexes, for `migrate`, which has a verification of its own. */
   get complete(): Work<void> {
-    return Effect.forEach(this.declared, (each) => this.#complete(each, false), { discard: true })
+    return Effect.forEach(this.declared, (each) => this.completeOne(each, false), { discard: true })
   }
 
   /**
    * Builds one index until it is `ready`, choosing a new generation if its own was dropped. Then compares new code with
    * it if `verifies` is set, and indexes its pending entries.
    */
-  #complete({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
+  private completeOne({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
     const stateOf = (tx: TxView, name: string) => {
       const index = this.usedIn(tx, name)
       return (index && this.records.stateOf(tx, index.id)) ?? "dropping"
     }
     return Effect.gen({ self: this }, function* () {
-      const inStore = yield* this.operation((tx) => this.#inStore(tx))
+      const inStore = yield* this.operation((tx) => this.inStore(tx))
       const { indexes } = inStore
       while ((yield* this.operation((tx) => stateOf(tx, name))) !== "ready") {
         const lacking = yield* this.operation((tx) =>
           this.declared.filter(({ definition }) => stateOf(tx, definition.name) === "dropping")
         )
-        for (const declared of lacking) yield* this.#choose(declared, indexes)
-        const overflow = (yield* this.#build(inStore)).get(indexes.get(name)!.id)
+        for (const declared of lacking) yield* this.choose(declared, indexes)
+        const overflow = (yield* this.build(inStore)).get(indexes.get(name)!.id)
         if (overflow !== undefined) return yield* overflow
       }
-      if (verifies) yield* this.#verifyNewCode(indexes)
+      if (verifies) yield* this.verifyNewCode(indexes)
       const index = indexes.get(name)!
       // With another `of`, this process would spoil the index for the others.
       if (index.verified !== "none") yield* this.indexPending(index)

@@ -24,7 +24,7 @@ interface Cursor {
 const keyAt = ({ bytes, ends }: Page, at: number): Key => fromBytes(bytes.subarray(ends[at - 1] ?? 0, ends[at]))
 
 export class SortedRun implements Iterable<Key> {
-  readonly #pages: Array<Page> = []
+  private readonly pages: Array<Page> = []
   /** The memory that the keys take. */
   bytes = 0
 
@@ -33,13 +33,13 @@ export class SortedRun implements Iterable<Key> {
     const sorted = keys.toSorted()
     let end = 0
     const page = { bytes: toBytes(sorted.join("")), ends: Uint32Array.from(sorted, ({ length }) => (end += length)) }
-    this.#pages.push(page)
+    this.pages.push(page)
     this.bytes += page.bytes.byteLength + page.ends.byteLength
   }
 
   *[Symbol.iterator](): Iterator<Key> {
     const cursors: Array<Cursor> = []
-    for (const page of this.#pages) insert(cursors, { page, at: 0, key: keyAt(page, 0) })
+    for (const page of this.pages) insert(cursors, { page, at: 0, key: keyAt(page, 0) })
     for (let cursor; (cursor = cursors.pop()) !== undefined;) {
       yield cursor.key
       if (++cursor.at === cursor.page.ends.length) continue

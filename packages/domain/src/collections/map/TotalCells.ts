@@ -100,13 +100,13 @@ const amountsOf = (share: Share): ReadonlyMap<Key, number> => {
 
 /** One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount. */
 class TotalCells<K, V> extends IndexCells<K, V> {
-  readonly #counters: TotalCounters
-  readonly #sum: Keyed<K, V>["sum"]
+  private readonly counters: TotalCounters
+  private readonly sum: Keyed<K, V>["sum"]
 
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     super(base, entryKey, generation, options)
-    this.#counters = new TotalCounters(base.meta, generation)
-    this.#sum = options.sum
+    this.counters = new TotalCounters(base.meta, generation)
+    this.sum = options.sum
   }
 
   override cellsOf(
@@ -123,7 +123,7 @@ class TotalCells<K, V> extends IndexCells<K, V> {
 
   protected override encode(value: V, key: K): ReadonlyArray<Key> {
     const countKeys = super.encode(value, key)
-    const amount = this.#sum === undefined || countKeys.length === 0 ? 0 : this.#sum(value, key)
+    const amount = this.sum === undefined || countKeys.length === 0 ? 0 : this.sum(value, key)
     if (!Number.isSafeInteger(amount)) {
       throw invalidInput(
         `\`sum\` of the ${this.label} returns ${String(amount)}, which is not a safe integer. Nothing was written. Use a whole unit, such as cents`
@@ -134,14 +134,14 @@ class TotalCells<K, V> extends IndexCells<K, V> {
   }
 
   protected override get needsEntryKey(): boolean {
-    return super.needsEntryKey || (this.#sum !== undefined && this.#sum.length !== 1)
+    return super.needsEntryKey || (this.sum !== undefined && this.sum.length !== 1)
   }
 
   protected override keyLengthOf(cell: Key): number {
     return cell.length - amountLength
   }
 
-  #shareOf(cells: EntryCells): Share {
+  private shareOf(cells: EntryCells): Share {
     return Array.from(cells, (cell) => cell.slice(this.cells.length))
       .sort()
       .join("")
@@ -154,23 +154,23 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     _next: Value | undefined,
     cells: EntryCells
   ): void {
-    this.#counters.setShare(tx, this.suffixOf(cellKey), this.#shareOf(cells))
+    this.counters.setShare(tx, this.suffixOf(cellKey), this.shareOf(cells))
   }
 
   override store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
     tx.prefetch(
-      entries.map(({ entrySuffix }) => this.#counters.shares + entrySuffix),
+      entries.map(({ entrySuffix }) => this.counters.shares + entrySuffix),
       []
     )
     // Reads go on once an entry that can't be counted has expired. So its old share must not stay.
     for (const { entrySuffix, found } of entries) {
-      this.#counters.setShare(tx, entrySuffix, Result.isSuccess(found) ? this.#shareOf(found.success) : "")
+      this.counters.setShare(tx, entrySuffix, Result.isSuccess(found) ? this.shareOf(found.success) : "")
     }
   }
 
   /** An entry has one record: its suffix, and then its share. */
   override recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
-    return [[entrySuffix, this.#shareOf(cells)].join("")]
+    return [[entrySuffix, this.shareOf(cells)].join("")]
   }
 
   /** No share may outlive its entry, so this reads the entries again. One that has only changed is pending. */
@@ -178,15 +178,15 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     const { items } = this.base
     const pairs = records.map(split).filter(([, share]) => share !== "")
     tx.prefetch(
-      pairs.flatMap(([entrySuffix]) => [items + entrySuffix, this.#counters.shares + entrySuffix]),
+      pairs.flatMap(([entrySuffix]) => [items + entrySuffix, this.counters.shares + entrySuffix]),
       []
     )
     for (const [entrySuffix, share] of pairs)
-      if (tx.get(items + entrySuffix) !== undefined) this.#counters.setShare(tx, entrySuffix, share)
+      if (tx.get(items + entrySuffix) !== undefined) this.counters.setShare(tx, entrySuffix, share)
   }
 
   override lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const { shares } = this.#counters
+    const { shares } = this.counters
     const pairs = records.map(split)
     tx.prefetch(
       pairs.map(([entrySuffix]) => shares + entrySuffix),

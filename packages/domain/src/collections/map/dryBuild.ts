@@ -31,49 +31,49 @@ class Findings {
   readonly flaws = new Set<string>()
   /** Whether an entry has other keys than in an earlier release. */
   hasOtherKeys = false
-  readonly #index: Index
+  private readonly index: Index
   /** The hash of each unique key, in 8 bytes. */
-  readonly #hashes: Array<number> = []
+  private readonly hashes: Array<number> = []
   /** For each hash that occurs twice, the suffixes of its entries. */
   readonly sharers = new Map<number, Array<Key>>()
   /** The sum of all amounts of a total, without their signs. */
-  #magnitude = 0
-  readonly #sums = new Map<Key, number>()
+  private magnitude = 0
+  private readonly sums = new Map<Key, number>()
 
   constructor(index: Index) {
-    this.#index = index
+    this.index = index
   }
 
   /** Takes a record in the first pass. */
   summarize(record: Key): void {
-    const index = this.#index
-    if (index.kind === "total") for (const [, amount] of amountsInRecord(record)) this.#magnitude += Math.abs(amount)
-    else if (index.isUniqueCell(record)) this.#hashes.push(longHashOf(index.splitRecord(record)[0]))
+    const index = this.index
+    if (index.kind === "total") for (const [, amount] of amountsInRecord(record)) this.magnitude += Math.abs(amount)
+    else if (index.isUniqueCell(record)) this.hashes.push(longHashOf(index.splitRecord(record)[0]))
   }
 
   /** Ends the first pass. Returns whether the second one is needed. */
   findSuspects(): boolean {
-    const sorted = Float64Array.from(this.#hashes).sort()
+    const sorted = Float64Array.from(this.hashes).sort()
     for (let i = 1; i < sorted.length; i++) if (sorted[i] === sorted[i - 1]) this.sharers.set(sorted[i]!, [])
-    return this.sharers.size > 0 || !Number.isSafeInteger(this.#magnitude)
+    return this.sharers.size > 0 || !Number.isSafeInteger(this.magnitude)
   }
 
   /** Takes a record in the second pass. */
   examine(record: Key): void {
-    const index = this.#index
+    const index = this.index
     if (index.kind === "index") {
       const [cell, entrySuffix] = index.splitRecord(record)
       return void this.sharers.get(longHashOf(cell))?.push(entrySuffix)
     }
-    for (const [key, amount] of amountsInRecord(record)) this.#sums.set(key, (this.#sums.get(key) ?? 0) + amount)
+    for (const [key, amount] of amountsInRecord(record)) this.sums.set(key, (this.sums.get(key) ?? 0) + amount)
   }
 
   /** Ends the second pass. */
   findOverflows(): void {
-    for (const [key, sum] of this.#sums) {
+    for (const [key, sum] of this.sums) {
       if (Number.isSafeInteger(sum)) continue
       this.flaws.add(
-        `Reads of the ${this.#index.label} fail, because its sum for ${formatEntry(key)} is no safe integer. Correct or remove entries of that key, or let \`sum\` use a larger unit and raise \`version\``
+        `Reads of the ${this.index.label} fail, because its sum for ${formatEntry(key)} is no safe integer. Correct or remove entries of that key, or let \`sum\` use a larger unit and raise \`version\``
       )
     }
   }

@@ -41,14 +41,14 @@ const maxReplacements = 2
  * transaction.
  */
 export class IndexUpkeep {
-  readonly #indexes: MapIndexes<any, any>
+  private readonly indexes: MapIndexes<any, any>
 
   constructor(indexes: MapIndexes<any, any>) {
-    this.#indexes = indexes
+    this.indexes = indexes
   }
 
-  #list(tx: TxView): ReadonlyArray<StoredIndex> {
-    const { declared, records } = this.#indexes
+  private listIn(tx: TxView): ReadonlyArray<StoredIndex> {
+    const { declared, records } = this.indexes
     const used = declared.map(({ definition }) => records.find(tx, definition)?.id)
     return records.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
       id,
@@ -64,7 +64,7 @@ export class IndexUpkeep {
 
   /** Lists the indexes that the store has. Only reads. */
   get list(): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
-    return outsideTransactions(this.#indexes.operation((tx) => this.#list(tx)))
+    return outsideTransactions(this.indexes.operation((tx) => this.listIn(tx)))
   }
 
   /**
@@ -72,7 +72,7 @@ export class IndexUpkeep {
    * indexes.
    */
   dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
-    return this.#drop((_, each) => id === undefined || each === id)
+    return this.drop((_, each) => id === undefined || each === id)
   }
 
   /**
@@ -80,15 +80,17 @@ export class IndexUpkeep {
    * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has replaced.
    */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
-    const { records } = this.#indexes
-    return this.#drop((tx, id) => records.stateOf(tx, id) === "dropping" || records.isBeforeMigration(tx, id))
+    const { records } = this.indexes
+    return this.drop((tx, id) => records.stateOf(tx, id) === "dropping" || records.isBeforeMigration(tx, id))
   }
 
-  #drop(isSelected: (tx: TxView, id: number) => boolean): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
-    const indexes = this.#indexes
+  private drop(
+    isSelected: (tx: TxView, id: number) => boolean
+  ): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
       const unused = yield* indexes.operation((tx) => {
-        const found = this.#list(tx).filter((each) => !each.isUsed && isSelected(tx, each.id))
+        const found = this.listIn(tx).filter((each) => !each.isUsed && isSelected(tx, each.id))
         for (const each of found) indexes.records.setState(tx, each.id, "dropping")
         return found
       })
@@ -103,11 +105,11 @@ export class IndexUpkeep {
   }
 
   /** Removes the records of the flaws that are mended. */
-  #pruneFlaws(index: IndexCells<any, any>): Work<void> {
+  private pruneFlaws(index: IndexCells<any, any>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       let after: Key | undefined
       const step = inSmallSteps(maxBuildItems, (limit) =>
-        this.#indexes.operation((tx) => checkFlaws(index, tx, after, limit, true).next)
+        this.indexes.operation((tx) => checkFlaws(index, tx, after, limit, true).next)
       )
       do after = yield* step
       while (after !== undefined)
@@ -116,12 +118,12 @@ export class IndexUpkeep {
 
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
-    return outsideTransactions(findProblems(this.#indexes.toCheck(), verification))
+    return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
   }
 
   /** For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether it has any. */
   get untilReady(): Work<boolean> {
-    const indexes = this.#indexes
+    const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.succeed(false)
     const open = indexes.base.operation("open", () => {})
     return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
@@ -129,12 +131,12 @@ export class IndexUpkeep {
 
   /** For `migrate` with `ahead`. The running release may add flaws before the deploy, and these must stop that deploy. */
   get buildAhead(): Work<void> {
-    const indexes = this.#indexes
+    const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
       const readyBefore = (yield* this.list).filter(({ state }) => state === "ready").map(({ id }) => id)
       yield* this.untilReady
       yield* indexes.operation((tx) => {
-        for (const { id, isUsed } of this.#list(tx))
+        for (const { id, isUsed } of this.listIn(tx))
           if (isUsed && !readyBefore.includes(id)) indexes.records.amend(tx, id, { mayHaveFlaws: true })
       })
     })
@@ -142,21 +144,21 @@ export class IndexUpkeep {
 
   /** For a `layerCheck` that has passed. The release now serves, so later flaws must not keep it from starting. */
   get accept(): Work<unknown> {
-    const indexes = this.#indexes
+    const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.void
     const forget = indexes.operation((tx) => {
-      for (const { id, isUsed } of this.#list(tx))
+      for (const { id, isUsed } of this.listIn(tx))
         if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
     })
-    return indexes.ifAllowed(Effect.andThen(forget, this.#drainPending))
+    return indexes.ifAllowed(Effect.andThen(forget, this.drainPending))
   }
 
   /**
    * Indexes the pending entries before the process serves. The running release has left them during the checks, and
    * leaves more during each pass. The first request would otherwise have to index them all.
    */
-  get #drainPending(): Work<void> {
-    const indexes = this.#indexes
+  private get drainPending(): Work<void> {
+    const indexes = this.indexes
     const hasAnyBacklog = indexes.operation((tx) =>
       indexes.declared
         .flatMap(({ definition }) => indexes.usedIn(tx, definition.name) ?? [])
@@ -176,9 +178,9 @@ export class IndexUpkeep {
    * restores other keys, this puts those indexes on trial, so that a process that starts later verifies them.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
-    const { complete, records } = this.#indexes
-    const doubtEarlier = this.#indexes.operation((tx) => {
-      for (const { id, isUsed } of this.#list(tx))
+    const { complete, records } = this.indexes
+    const doubtEarlier = this.indexes.operation((tx) => {
+      for (const { id, isUsed } of this.listIn(tx))
         if (!isUsed && records.isBeforeMigration(tx, id)) records.amend(tx, id, { isOnTrial: true })
     })
     return outsideTransactions(Effect.andThen(complete, doubtEarlier))
@@ -189,7 +191,7 @@ export class IndexUpkeep {
    * stale cells, the records of mended flaws, and the empty keys of totals.
    */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
-    const indexes = this.#indexes
+    const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
       // A new generation is verified, too. An interrupted call with other code may have built a part of it.
       for (let [open, replaced] = [indexes.declared, 0]; open.length > 0; replaced++) {
@@ -202,7 +204,7 @@ export class IndexUpkeep {
         for (const [i, index] of used.entries()) {
           const [declared, missing] = [open[i]!, found.get(index)]
           if (index.mismatch === undefined && missing?.[0] === undefined) {
-            if (missing !== undefined) yield* this.#tidy(index, declared, verification)
+            if (missing !== undefined) yield* this.tidy(index, declared, verification)
             continue
           }
           if (replaced === maxReplacements) return yield* neverAgrees(index)
@@ -216,13 +218,17 @@ export class IndexUpkeep {
   }
 
   /** Records that an index fits this code, and removes what it no longer needs. */
-  #tidy(index: IndexCells<any, any>, declared: Declared<any, any>, { pace }: { readonly pace: Pace }): Work<void> {
-    const indexes = this.#indexes
+  private tidy(
+    index: IndexCells<any, any>,
+    declared: Declared<any, any>,
+    { pace }: { readonly pace: Pace }
+  ): Work<void> {
+    const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
       yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
       yield* indexes.indexPending(index)
       yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
-      yield* this.#pruneFlaws(index)
+      yield* this.pruneFlaws(index)
     })
   }
 }

@@ -85,11 +85,11 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
 
 /** Sums of the hashes of records, in 65,536 groups. Where two sets of records differ, so does the sum of that group. */
 export class Checksums {
-  readonly #sums = new Int32Array(0x10000)
+  private readonly sums = new Int32Array(0x10000)
 
   add(record: Key, sign = 1): void {
     const hash = hashOf(record)
-    this.#sums[hash >>> 16]! += sign * hash
+    this.sums[hash >>> 16]! += sign * hash
   }
 
   /** Adds records as they are read. */
@@ -101,11 +101,11 @@ export class Checksums {
   }
 
   differsAt(record: Key): boolean {
-    return this.#sums[hashOf(record) >>> 16] !== 0
+    return this.sums[hashOf(record) >>> 16] !== 0
   }
 
   get differ(): boolean {
-    return this.#sums.some((sum) => sum !== 0)
+    return this.sums.some((sum) => sum !== 0)
   }
 }
 

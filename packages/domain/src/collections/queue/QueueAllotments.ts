@@ -71,19 +71,19 @@ export interface TakeRequest<R> {
 }
 
 export class QueueAllotments {
-  readonly #base: Collection<any>
-  readonly #cells: QueueCells
+  private readonly base: Collection<any>
+  private readonly cells: QueueCells
   /** For each engine, how many more takes ask for an allotment before a take reads again. */
-  readonly #allotmentsLeft = new WeakMap<Engine, number>()
+  private readonly allotmentsLeft = new WeakMap<Engine, number>()
   /**
    * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes stand
    * back.
    */
-  readonly #standBackMillis = new WeakMap<Engine, number>()
+  private readonly standBackMillis = new WeakMap<Engine, number>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
-    this.#base = base
-    this.#cells = cells
+    this.base = base
+    this.cells = cells
   }
 
   /**
@@ -92,71 +92,71 @@ export class QueueAllotments {
    */
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
-      const engine = shapeOf(fiber, this.#base)?.engine
+      const engine = shapeOf(fiber, this.base)?.engine
       // Allotments pay only across a network. Processes that share a file write one at a time and rarely conflict, and the
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
-        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
-      return this.#isAllotting(engine) ? this.#byAllotment(engine, request) : this.#byRead(engine, request, true)
+        return this.base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
+      return this.isAllotting(engine) ? this.byAllotment(engine, request) : this.byRead(engine, request, true)
     })
   }
 
-  #isAllotting(engine: Engine): boolean {
-    return (this.#allotmentsLeft.get(engine) ?? 0) > 0
+  private isAllotting(engine: Engine): boolean {
+    return (this.allotmentsLeft.get(engine) ?? 0) > 0
   }
 
-  #byRead<R>(engine: Engine, request: TakeRequest<R>, mayAllot: boolean): Taking<R> {
+  private byRead<R>(engine: Engine, request: TakeRequest<R>, mayAllot: boolean): Taking<R> {
     let wokenMillis: number | undefined
-    const read = this.#base.operation(request.label, (tx) => {
+    const read = this.base.operation(request.label, (tx) => {
       const max = request.wanted(tx)
       if (isAfterWait(tx)) {
-        if (this.#standBackMillis.has(engine)) return "standBack"
+        if (this.standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()
       } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
         // than this attempt took. Twice that time is enough to stand back.
-        this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
+        this.standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
       // Other takes of this process may have begun to ask for allotments meanwhile, and a read would lose to each of
       // these allotments. Takes of several items go on reading, because many of their allotments would find the queue
       // empty.
-      if (mayAllot && max === 1 && this.#isAllotting(engine)) return "allotment"
+      if (mayAllot && max === 1 && this.isAllotting(engine)) return "allotment"
       // An allotment is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
       // Its conflict may then have been with an offer, not with another consumer.
       const isContended =
         mayAllot &&
         max > 0 &&
         hasLostToOtherProcess(tx) &&
-        this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
+        this.cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
       return isContended ? "allotment" : takeByRead(tx, request, max)
     })
     return Effect.flatMap(read, (taken) => {
       if (taken === "standBack")
-        return Effect.delay(this.#byRead(engine, request, true), this.#standBackMillis.get(engine) ?? 0)
+        return Effect.delay(this.byRead(engine, request, true), this.standBackMillis.get(engine) ?? 0)
       if (taken !== "allotment") {
-        if (taken.length > 0) this.#standBackMillis.delete(engine)
+        if (taken.length > 0) this.standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      this.#allotmentsLeft.set(engine, allotmentsPerConflict)
-      return this.#byAllotment(engine, request)
+      this.allotmentsLeft.set(engine, allotmentsPerConflict)
+      return this.byAllotment(engine, request)
     })
   }
 
-  #byAllotment<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
+  private byAllotment<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
     const max = request.wanted()
     request.found?.(max)
-    this.#allotmentsLeft.set(engine, this.#allotmentsLeft.get(engine)! - 1)
-    return Effect.flatMap(this.#allotInBackground(engine, request, max), (taken) => {
+    this.allotmentsLeft.set(engine, this.allotmentsLeft.get(engine)! - 1)
+    return Effect.flatMap(this.allotInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
       if (taken.length > 0) {
-        this.#standBackMillis.delete(engine)
+        this.standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
       // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
       // that are due, and report an item that this process can't decode.
-      this.#allotmentsLeft.set(engine, 0)
-      return this.#byRead(engine, request, false)
+      this.allotmentsLeft.set(engine, 0)
+      return this.byRead(engine, request, false)
     })
   }
 
@@ -165,12 +165,12 @@ export class QueueAllotments {
    * allotment's prefix until the session ends. So the allotment always runs to its end. If the caller was interrupted
    * meanwhile, the items are then requeued.
    */
-  #allotInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
+  private allotInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
     return Effect.withFiber(({ context }) => {
       let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
       const start = Effect.suspend(() => {
         const ended = (result = Deferred.makeUnsafe())
-        const allotment = Effect.onExit(this.#allot(request, max), (exit) =>
+        const allotment = Effect.onExit(this.allot(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
         )
         // The cast is right: the caller's context has the store and all else that the allotment needs.
@@ -188,10 +188,10 @@ export class QueueAllotments {
     })
   }
 
-  #allot<R>(request: TakeRequest<R>, max: number): Taking<R> {
+  private allot<R>(request: TakeRequest<R>, max: number): Taking<R> {
     const { guard = identity, label } = request
-    const base = this.#base
-    const cells = this.#cells
+    const base = this.base
+    const cells = this.cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const slot = session.nextSlot()
       const allotment: MoveBack = {

@@ -79,12 +79,12 @@ export class QueueCells {
   readonly maxDeliveries: number
   /** Runs once when a take waits. Makes this process watch the sessions, if any of them holds items of this queue. */
   observing: Chore | undefined = undefined
-  readonly #base: Collection<any>
+  private readonly base: Collection<any>
   /** Backoff in milliseconds after the given number of deliveries. */
-  readonly #backoffMillis: (deliveries: number) => number
-  readonly #first: "lowest" | "highest" | undefined
+  private readonly backoffMillis: (deliveries: number) => number
+  private readonly first: "lowest" | "highest" | undefined
   /** When the queue was last full and a search for expired items began, for each engine. */
-  readonly #searchedMillis = new WeakMap<object, number>()
+  private readonly searchedMillis = new WeakMap<object, number>()
 
   /** `first` says which priority a priority queue takes first, and is `undefined` for a plain queue. */
   constructor(
@@ -94,7 +94,7 @@ export class QueueCells {
     backoffMillis: (deliveries: number) => number,
     first?: "lowest" | "highest"
   ) {
-    this.#base = base
+    this.base = base
     this.items = base.items
     this.itemsEnd = prefixEnd(base.items)
     this.delayed = base.index + encodePart("delayed")
@@ -104,8 +104,8 @@ export class QueueCells {
     this.taken = base.meta + encodePart("taken")
     this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
     this.maxDeliveries = maxDeliveries
-    this.#backoffMillis = backoffMillis
-    this.#first = first
+    this.backoffMillis = backoffMillis
+    this.first = first
   }
 
   /** Returns the number of available and delayed items. */
@@ -116,7 +116,7 @@ export class QueueCells {
   /** Reserves capacity for up to `count` items. Returns for how many. */
   reserve(tx: TxView, count: number): number {
     const reserved = this.capacity.reserve(tx, count)
-    if (reserved < count) this.#evictFromFullQueue(tx)
+    if (reserved < count) this.evictFromFullQueue(tx)
     return reserved
   }
 
@@ -125,15 +125,15 @@ export class QueueCells {
    * them has died, no running process knows of them. So this schedules a search for expired items, at most once in
    * `fullSearchMillis`. If the offer waits, it wakes when the next search is allowed.
    */
-  #evictFromFullQueue(tx: TxView): void {
+  private evictFromFullQueue(tx: TxView): void {
     const now = tx.nowMillis()
-    const before = this.#searchedMillis.get(tx.store) ?? Number.NEGATIVE_INFINITY
+    const before = this.searchedMillis.get(tx.store) ?? Number.NEGATIVE_INFINITY
     if (Math.abs(now - before) < fullSearchMillis) {
       tx.wakeAt(before + fullSearchMillis)
       return
     }
-    this.#searchedMillis.set(tx.store, now)
-    scheduleEviction(tx, this.#base.expiring!, now, "foreignWrite")
+    this.searchedMillis.set(tx.store, now)
+    scheduleEviction(tx, this.base.expiring!, now, "foreignWrite")
   }
 
   /**
@@ -160,22 +160,22 @@ export class QueueCells {
   /** Appends an item, now or delayed. The caller has reserved its capacity. */
   append(tx: TxView, value: Value, dueMillis: number | undefined, priority: number): void {
     checkRoomToGrow(tx, this.items, value, ValueMetadata.deliveredBytes)
-    const order = this.#orderPart(this.orderOf(priority))
+    const order = this.orderPart(this.orderOf(priority))
     const prefix = dueMillis === undefined ? this.items + order : this.delayed + encodePart(dueMillis)
     tx.append(prefix, tx.nextIndex(), order, value)
   }
 
   get hasPriorities(): boolean {
-    return this.#first !== undefined
+    return this.first !== undefined
   }
 
   /** Returns the number by which a priority sorts in keys. Items with a lower number are taken first. */
   orderOf(priority: number): number {
-    return this.#first === "highest" ? -priority : priority
+    return this.first === "highest" ? -priority : priority
   }
 
-  #orderPart(order: number): Key {
-    return this.#first === undefined ? "" : encodePart(order)
+  private orderPart(order: number): Key {
+    return this.first === undefined ? "" : encodePart(order)
   }
 
   /**
@@ -185,7 +185,7 @@ export class QueueCells {
    */
   restore(tx: TxView, stamp: Stamp, value: Value, dueOrDead: number | "dead" | undefined, order: number): void {
     this.capacity.reserveBeyondLimit(tx)
-    const suffix = encodePart(stamp) + this.#orderPart(order)
+    const suffix = encodePart(stamp) + this.orderPart(order)
     if (dueOrDead === "dead") {
       tx.add(this.taken, 1)
       return tx.set(this.dead + suffix, value)
@@ -197,22 +197,22 @@ export class QueueCells {
    * Returns what `orderOf` gave for an item's priority, from its key in any section. 0 if the queue has no priorities.
    */
   storedOrderOf(key: Key): number {
-    return this.#first === undefined ? 0 : (decodePart(key, key.length - numberLength).part as number)
+    return this.first === undefined ? 0 : (decodePart(key, key.length - numberLength).part as number)
   }
 
   /** Returns the key that an item has while it is available. `suffix` is its `keySuffix`. */
   availableKey(suffix: Key): Key {
-    return this.items + (this.#first === undefined ? "" : suffix.slice(-numberLength)) + suffix
+    return this.items + (this.first === undefined ? "" : suffix.slice(-numberLength)) + suffix
   }
 
   /** The stamp of an item, whichever section its key is in. Refuses an item that the transaction has offered itself. */
   stampOf(key: Key): Stamp {
-    return decodePart(committedStamp(this.#base.name, this.keySuffix(key)), 0).part as Stamp
+    return decodePart(committedStamp(this.base.name, this.keySuffix(key)), 0).part as Stamp
   }
 
   /** The end of an item's key, from the stamp on. It is the same in all sections. */
   keySuffix(key: Key): Key {
-    return key.slice(-stampLength - (this.#first === undefined ? 0 : numberLength))
+    return key.slice(-stampLength - (this.first === undefined ? 0 : numberLength))
   }
 
   /**
@@ -225,7 +225,7 @@ export class QueueCells {
       const found = this.findAvailable(tx, count, read)
       const live: Array<Item> = []
       for (const item of found) {
-        if (this.#base.isExpired(tx, item.value, item.key)) this.remove(tx, item)
+        if (this.base.isExpired(tx, item.value, item.key)) this.remove(tx, item)
         else live.push(item)
       }
       if (live.length >= max || found.length < count) return live.slice(0, max)
@@ -275,8 +275,8 @@ export class QueueCells {
    * items have no precedence.
    */
   findAvailable(tx: TxView, max: number, read: Read): ReadonlyArray<Item> {
-    const isOrdered = this.#first !== undefined
-    const due = this.#findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
+    const isOrdered = this.first !== undefined
+    const due = this.findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
     const rest = isOrdered ? max : max - due.length
     const ready = rest > 0 ? read({ start: this.items, end: this.itemsEnd, limit: rest }) : []
     if (due.length === 0) return ready
@@ -291,7 +291,7 @@ export class QueueCells {
    * Returns the first delayed items that are due. A range that ends now is in no cache, so each take would need a round
    * trip for it. So this reads a little further, to an end that stays the same for `dueStepMillis`.
    */
-  #findDue(tx: TxView, limit: number, read: Read): ReadonlyArray<Item> {
+  private findDue(tx: TxView, limit: number, read: Read): ReadonlyArray<Item> {
     const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
     const found = read({ start: this.delayed, end: this.delayed + encodePart(endMillis), limit })
     if (found.length === 0) return found
@@ -369,7 +369,7 @@ export class QueueCells {
    * Returns the cleanup action for a delivery. It says where the item goes if the session ends before the item is
    * acknowledged. `deliveries` counts this delivery, too.
    */
-  cleanupFor(key: Key, deliveries: number, backoffMillis = this.#backoffMillis(deliveries)): RequeueItem {
+  cleanupFor(key: Key, deliveries: number, backoffMillis = this.backoffMillis(deliveries)): RequeueItem {
     const tail = this.keySuffix(key)
     return {
       kind: "giveBack",

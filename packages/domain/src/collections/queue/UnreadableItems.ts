@@ -30,26 +30,25 @@ interface Passed {
 }
 
 export class UnreadableItems {
-  readonly #base: Collection<any>
-  readonly #cells: QueueCells
-  readonly #passed = new WeakMap<object, Passed>()
+  private readonly base: Collection<any>
+  private readonly cells: QueueCells
+  private readonly passed = new WeakMap<object, Passed>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
-    this.#base = base
-    this.#cells = cells
+    this.base = base
+    this.cells = cells
   }
 
   /** Leaves an item to other processes. That is no delivery. */
   leave(tx: TxView, item: Item): void {
-    this.#cells.setAside(tx, item)
-    if (!this.#passed.has(tx.store))
-      this.#passed.set(tx.store, { end: this.#cells.delayed, sinceMillis: tx.nowMillis() })
+    this.cells.setAside(tx, item)
+    if (!this.passed.has(tx.store)) this.passed.set(tx.store, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
   /** Like `QueueCells.nextAvailable`, without the items that were left. `isMore` says that it has not seen all due items. */
   nextAvailable(tx: TxView, max: number): { readonly items: ReadonlyArray<Item>; readonly isMore: boolean } {
-    const cells = this.#cells
-    const passed = this.#passedIn(tx)
+    const cells = this.cells
+    const passed = this.passedIn(tx)
     if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
     tx.wakeAt(passed.sinceMillis + rememberMillis)
     // The operation runs again after each fetch. If `passed.end` advanced in each of these runs, one transaction would
@@ -60,7 +59,7 @@ export class UnreadableItems {
       const [dueEnd, limit] = [cells.dueEnd(tx), Math.max(range.limit!, minPageItems)]
       const found = passed.end < range.end ? tx.range({ start: passed.end, end: range.end, limit }) : []
       const due = found.filter(({ key }) => key < dueEnd)
-      const { values } = this.#base
+      const { values } = this.base
       const isReadable = values.convertAll(due, ({ key, value }) =>
         Result.isSuccess(values.decodeOrError(tx, value, key))
       )
@@ -74,9 +73,9 @@ export class UnreadableItems {
     return { items, isMore }
   }
 
-  #passedIn(tx: TxView): Passed | undefined {
-    const passed = this.#passed.get(tx.store)
+  private passedIn(tx: TxView): Passed | undefined {
+    const passed = this.passed.get(tx.store)
     if (passed === undefined || Math.abs(tx.nowMillis() - passed.sinceMillis) < rememberMillis) return passed
-    return void this.#passed.delete(tx.store)
+    return void this.passed.delete(tx.store)
   }
 }

@@ -53,54 +53,54 @@ const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): 
 export class Retention {
   /** Removes some expired messages. Returns when to go on, in milliseconds since 1970. */
   readonly evict: Effect.Effect<number | undefined, StoreError, any>
-  readonly #base: Collection<any>
+  private readonly base: Collection<any>
   /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
-  readonly #removedKey: Key
+  private readonly removedKey: Key
   /** The sweep of each engine. */
-  readonly #sweeps = new WeakMap<object, Sweep | undefined>()
+  private readonly sweeps = new WeakMap<object, Sweep | undefined>()
 
   constructor(base: Collection<any>) {
-    this.#base = base
-    this.#removedKey = base.meta + encodePart("expired")
+    this.base = base
+    this.removedKey = base.meta + encodePart("expired")
     const step = inSmallSteps(maxPageMessages, (limit) =>
-      base.operation("evict", (tx) => ({ store: tx.store, ...this.#evict(tx, limit) }))
+      base.operation("evict", (tx) => ({ store: tx.store, ...this.evictStep(tx, limit) }))
     )
     this.evict = Effect.map(step, ({ nextMillis, store, sweep }) => {
-      this.#sweeps.set(store, sweep)
+      this.sweeps.set(store, sweep)
       return nextMillis === never ? undefined : nextMillis
     })
   }
 
   /** Returns the cursor before the first message that is stored. */
   removedUpTo(tx: TxView): Cursor {
-    return cursorOf(tx.get(this.#removedKey))
+    return cursorOf(tx.get(this.removedKey))
   }
 
   /** Removes the first messages of the topic. */
   removeFirst(tx: TxView, messages: ReadonlyArray<Item>): void {
     for (const { key } of messages) tx.delete(key)
-    if (messages.length > 0) tx.set(this.#removedKey, cursorValue(messages.at(-1)!.key.slice(this.#base.items.length)))
+    if (messages.length > 0) tx.set(this.removedKey, cursorValue(messages.at(-1)!.key.slice(this.base.items.length)))
   }
 
-  #page(tx: TxView, start: Key, limit: number): ReadonlyArray<Item> {
-    return tx.range({ start, end: prefixEnd(this.#base.items), limit })
+  private page(tx: TxView, start: Key, limit: number): ReadonlyArray<Item> {
+    return tx.range({ start, end: prefixEnd(this.base.items), limit })
   }
 
   /** Whether a message expires later than a message that this process would publish now. */
-  #isLongLived(tx: TxView, message: Item): boolean {
-    return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.#base.timeToLiveMillis
+  private isLongLived(tx: TxView, message: Item): boolean {
+    return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.base.timeToLiveMillis
   }
 
   /** Removes expired messages from the front. Returns when to go on. */
   evictFront(tx: TxView, limit: number): number {
-    return this.#evictFront(tx, limit).nextMillis
+    return this.trimFront(tx, limit).nextMillis
   }
 
-  #evictFront(tx: TxView, limit: number): { readonly nextMillis: number; readonly front?: Item } {
+  private trimFront(tx: TxView, limit: number): { readonly nextMillis: number; readonly front?: Item } {
     const now = tx.nowMillis()
     // Each short process that publishes looks here, and usually nothing has expired.
-    const first = this.#page(tx, this.#base.items, 1)
-    const found = first.some((message) => expiresAt(message) <= now) ? this.#page(tx, this.#base.items, limit) : first
+    const first = this.page(tx, this.base.items, 1)
+    const found = first.some((message) => expiresAt(message) <= now) ? this.page(tx, this.base.items, limit) : first
     const firstLive = found.findIndex((message) => expiresAt(message) > now)
     this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
     const front = found[firstLive]
@@ -108,27 +108,27 @@ export class Retention {
     return { nextMillis: found.length < limit ? never : now }
   }
 
-  #evict(tx: TxView, limit: number): Step {
+  private evictStep(tx: TxView, limit: number): Step {
     const now = tx.nowMillis()
-    const { front, nextMillis } = this.#evictFront(tx, limit)
-    if (front === undefined || !this.#isLongLived(tx, front)) return { nextMillis }
-    const last = this.#sweeps.get(tx.store)
+    const { front, nextMillis } = this.trimFront(tx, limit)
+    if (front === undefined || !this.isLongLived(tx, front)) return { nextMillis }
+    const last = this.sweeps.get(tx.store)
     const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
     const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
-    return this.#sweep(tx, goesOn ? last : fresh, Math.max(2, limit))
+    return this.sweep(tx, goesOn ? last : fresh, Math.max(2, limit))
   }
 
   /** Moves a sweep on by a page, up to the first message that is neither expired nor long-lived. */
-  #sweep(tx: TxView, before: Sweep, limit: number): Step {
+  private sweep(tx: TxView, before: Sweep, limit: number): Step {
     const now = tx.nowMillis()
-    const found = this.#page(tx, before.from, limit)
+    const found = this.page(tx, before.from, limit)
     let { from, passed, passedExpiryMillis } = before
     let nextMillis = found.length < limit ? never : now
     for (const [i, message] of found.entries()) {
       if (expiresAt(message) <= now) {
         if (i > 0 && expiresAt(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
         from = message.key
-      } else if (this.#isLongLived(tx, message)) {
+      } else if (this.isLongLived(tx, message)) {
         from = successor(message.key)
         passed++
         passedExpiryMillis = Math.min(passedExpiryMillis, expiresAt(message))

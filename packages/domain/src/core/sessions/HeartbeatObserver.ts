@@ -17,18 +17,18 @@ interface ObservedSession {
 /** Keeps the state of one observer. Pass it every read of the heartbeats and every failure. */
 export class HeartbeatObserver {
   /** For sessions that don't say how long their lease is. */
-  readonly #leaseMillis: number
-  readonly #seen = new Map<string, ObservedSession>()
-  #lastMillis: number | undefined = undefined
-  #epoch = -1
+  private readonly leaseMillis: number
+  private readonly seen = new Map<string, ObservedSession>()
+  private lastMillis: number | undefined = undefined
+  private epoch = -1
 
   constructor(leaseMillis: number) {
-    this.#leaseMillis = leaseMillis
+    this.leaseMillis = leaseMillis
   }
 
   /** Call this after a failed read. The time since the last read doesn't count. */
   readFailed(): void {
-    this.#lastMillis = undefined
+    this.lastMillis = undefined
   }
 
   /**
@@ -44,23 +44,23 @@ export class HeartbeatObserver {
     heartbeats: Iterable<readonly [sid: string, heartbeat: number, leaseMillis?: number | undefined]>
   ): ReadonlyArray<readonly [sid: string, heartbeat: number]> {
     const epoch = epochOf(version)
-    if (epoch !== this.#epoch) this.#seen.clear()
-    const elapsedMillis = this.#lastMillis === undefined || epoch !== this.#epoch ? 0 : nowMillis - this.#lastMillis
-    this.#epoch = epoch
-    this.#lastMillis = nowMillis
+    if (epoch !== this.epoch) this.seen.clear()
+    const elapsedMillis = this.lastMillis === undefined || epoch !== this.epoch ? 0 : nowMillis - this.lastMillis
+    this.epoch = epoch
+    this.lastMillis = nowMillis
     const expired: Array<readonly [string, number]> = []
     const present = new Set<string>()
-    for (const [sid, heartbeat, leaseMillis = this.#leaseMillis] of heartbeats) {
+    for (const [sid, heartbeat, leaseMillis = this.leaseMillis] of heartbeats) {
       present.add(sid)
-      const seen = this.#seen.get(sid)
+      const seen = this.seen.get(sid)
       if (seen === undefined || seen.heartbeat !== heartbeat) {
-        this.#seen.set(sid, { heartbeat, unchangedMillis: 0 })
+        this.seen.set(sid, { heartbeat, unchangedMillis: 0 })
         continue
       }
       seen.unchangedMillis += Math.min(elapsedMillis, leaseMillis / 2)
       if (seen.unchangedMillis >= leaseMillis) expired.push([sid, heartbeat])
     }
-    for (const sid of this.#seen.keys()) if (!present.has(sid)) this.#seen.delete(sid)
+    for (const sid of this.seen.keys()) if (!present.has(sid)) this.seen.delete(sid)
     return expired
   }
 }

@@ -44,30 +44,30 @@ const whole: ReadonlyArray<Path> = [[]]
 
 /** Walks some JSON beside its shapes, and collects the paths of secrets. JSON that fits no shape is hidden whole. */
 class Finder {
-  readonly #layouts: Layouts
-  readonly #known = new Map<Shape, boolean>()
+  private readonly layouts: Layouts
+  private readonly known = new Map<Shape, boolean>()
 
   constructor(shapes: ReadonlyArray<Shape>) {
-    this.#layouts = new Layouts(...shapes)
+    this.layouts = new Layouts(...shapes)
   }
 
   hasSecret(shape: Shape): boolean {
-    if (!this.#known.has(shape)) {
+    if (!this.known.has(shape)) {
       const parts = new Set([shape])
-      for (const part of parts) for (const child of childrenOf(this.#layouts.resolve(part))) parts.add(child)
-      this.#known.set(
+      for (const part of parts) for (const child of childrenOf(this.layouts.resolve(part))) parts.add(child)
+      this.known.set(
         shape,
-        [...parts].some((part) => isRedacted(this.#layouts.resolve(part)))
+        [...parts].some((part) => isRedacted(this.layouts.resolve(part)))
       )
     }
-    return this.#known.get(shape)!
+    return this.known.get(shape)!
   }
 
   /** If the shape does not tell where a field is, each of its secrets may be there. */
   hasSecretAt(shape: Shape, path: Path): boolean {
     const [name, ...rest] = path
     if (name === undefined || !this.hasSecret(shape)) return this.hasSecret(shape)
-    return this.#layouts.members(shape).some((member) => {
+    return this.layouts.members(shape).some((member) => {
       if (member.t === "struct" && Object.hasOwn(member.fields, name))
         return this.hasSecretAt(member.fields[name]!.shape, rest)
       const encoded = member.t === "coded" || member.t === "declared" ? member.encoded : undefined
@@ -79,50 +79,50 @@ class Finder {
   /** JSON does not say which member of a union it is, so each member that it fits hides its secrets. */
   find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
-    const members = shapes.flatMap((shape) => this.#layouts.members(shape))
-    const found = members.map((member) => this.#inMember(member, json))
-    if (isMarked(json)) found.push(json["$weft"] === "undefined" ? [] : this.#below("value", members, json))
+    const members = shapes.flatMap((shape) => this.layouts.members(shape))
+    const found = members.map((member) => this.inMember(member, json))
+    if (isMarked(json)) found.push(json["$weft"] === "undefined" ? [] : this.below("value", members, json))
     return found.every((paths) => paths === undefined) ? whole : found.flatMap((paths) => paths ?? [])
   }
 
-  #below(step: string, shapes: ReadonlyArray<Shape>, json: object): ReadonlyArray<Path> {
+  private below(step: string, shapes: ReadonlyArray<Shape>, json: object): ReadonlyArray<Path> {
     const part = Object.hasOwn(json, step) ? (json as JsonObject)[step]! : null
     return this.find(shapes, part).map((path) => [step, ...path])
   }
 
   /** Returns `undefined` if the JSON is not of this member. */
-  #inMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
+  private inMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
     if (isRedacted(shape)) return isMarked(json, "undefined") ? [] : whole
     if (shape.t === "coded") {
       // A transformation may put a secret anywhere, for example into a string of JSON.
       const isLost = this.hasSecret(shape.type) && !this.hasSecret(shape.encoded)
-      return isLost ? whole : this.#inEncoded(shape.encoded, json)
+      return isLost ? whole : this.inEncoded(shape.encoded, json)
     }
     if (shape.t === "declared") {
-      if (shape.encoded !== undefined) return this.#inEncoded(shape.encoded, json)
+      if (shape.encoded !== undefined) return this.inEncoded(shape.encoded, json)
       if (!this.hasSecret(shape)) return []
       const fields = parameterFields.get(shape.id)
       if (fields === undefined) return whole
-      return isRecord(json) ? fields.flatMap((name, i) => this.#below(name, [shape.of[i]!], json)) : undefined
+      return isRecord(json) ? fields.flatMap((name, i) => this.below(name, [shape.of[i]!], json)) : undefined
     }
     if (shape.t === "array") {
       if (!Array.isArray(json)) return undefined
       const shapesAt = (i: number) => (i < shape.elements.length ? [shape.elements[i]!.shape] : shape.rest)
-      return json.flatMap((_, i) => this.#below(String(i), shapesAt(i), json))
+      return json.flatMap((_, i) => this.below(String(i), shapesAt(i), json))
     }
     if (shape.t !== "struct") return typeof json === "object" ? undefined : []
-    if (!isRecord(json) || !this.#hasTags(shape, json)) return undefined
+    if (!isRecord(json) || !this.hasTags(shape, json)) return undefined
     const shapesAt = (name: string) =>
       Object.hasOwn(shape.fields, name) ? [shape.fields[name]!.shape] : shape.index.map(([, value]) => value)
-    return Object.keys(json).flatMap((name) => this.#below(name, shapesAt(name), json))
+    return Object.keys(json).flatMap((name) => this.below(name, shapesAt(name), json))
   }
 
-  #inEncoded(encoded: Shape, json: Json): ReadonlyArray<Path> | undefined {
-    return encoded.t === "union" ? this.find([encoded], json) : this.#inMember(this.#layouts.resolve(encoded), json)
+  private inEncoded(encoded: Shape, json: Json): ReadonlyArray<Path> | undefined {
+    return encoded.t === "union" ? this.find([encoded], json) : this.inMember(this.layouts.resolve(encoded), json)
   }
 
-  #hasTags(shape: Shape, json: JsonObject): boolean {
-    return [...this.#layouts.tags(shape)].every(
+  private hasTags(shape: Shape, json: JsonObject): boolean {
+    return [...this.layouts.tags(shape)].every(
       ([name, text]) => !text.startsWith('"') || JSON.stringify(json[name]) === text
     )
   }

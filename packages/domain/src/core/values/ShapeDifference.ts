@@ -103,157 +103,155 @@ const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === 
 
 class Comparison {
   readonly found = new Set<string>()
-  readonly #layouts: Layouts
-  readonly #isJson: boolean
+  private readonly layouts: Layouts
+  private readonly isJson: boolean
   /** Pairs that are compared already. A recursive Schema comes back to them. */
-  readonly #seen = new Map<Shape, Array<readonly [Shape, Position]>>()
+  private readonly seen = new Map<Shape, Array<readonly [Shape, Position]>>()
 
   constructor(old: Shape, next: Shape, isJson = false) {
-    this.#layouts = new Layouts(old, next)
-    this.#isJson = isJson
+    this.layouts = new Layouts(old, next)
+    this.isJson = isJson
   }
 
   compareRoots(old: Shape, next: Shape, path: string): void {
-    if (this.#isJson || old.isKey === true || next.isKey === true) return this.#compare(old, next, "free", path)
-    const kind = this.#layouts.primitiveKind(old)
-    if (kind !== this.#layouts.primitiveKind(next)) return this.#changed(old, next, path)
-    this.#compare(old, next, kind === undefined ? "other" : "free", path)
+    if (this.isJson || old.isKey === true || next.isKey === true) return this.compare(old, next, "free", path)
+    const kind = this.layouts.primitiveKind(old)
+    if (kind !== this.layouts.primitiveKind(next)) return this.changed(old, next, path)
+    this.compare(old, next, kind === undefined ? "other" : "free", path)
   }
 
-  #report(path: string, why: string): void {
-    this.found.add(`${path}: ${this.#isJson ? why.replace("stored values", "sent values") : why}`)
+  private report(path: string, why: string): void {
+    this.found.add(`${path}: ${this.isJson ? why.replace("stored values", "sent values") : why}`)
   }
 
-  #changed(old: Shape, next: Shape, path: string, why = ""): void {
-    this.#report(path, `was ${describe(old)}, is ${describe(next)}${why}`)
+  private changed(old: Shape, next: Shape, path: string, why = ""): void {
+    this.report(path, `was ${describe(old)}, is ${describe(next)}${why}`)
   }
 
-  #compare(givenOld: Shape, givenNext: Shape, given: Position, path: string): void {
-    const layouts = this.#layouts
+  private compare(givenOld: Shape, givenNext: Shape, given: Position, path: string): void {
+    const layouts = this.layouts
     const [old, next] = [layouts.resolve(givenOld), layouts.resolve(givenNext)]
-    const seen = this.#seen.get(old) ?? []
+    const seen = this.seen.get(old) ?? []
     if (seen.some(([shape, position]) => shape === next && position === given)) return
-    this.#seen.set(old, [...seen, [next, given]])
+    this.seen.set(old, [...seen, [next, given]])
     if (layouts.members(old).length === 0) return
     let position = given
     if (given !== "free" && given !== "member") {
       const hasSelector = layouts.hasSelector(old)
       if (hasSelector !== layouts.hasSelector(next))
-        return this.#changed(old, next, path, selectorAdvice(layouts.stored(next)))
+        return this.changed(old, next, path, selectorAdvice(layouts.stored(next)))
       if (hasSelector) position = "member"
     }
-    if (old.t === "union" || next.t === "union") this.#compareUnions(old, next, position, path)
-    else this.#compareMembers(old, next, position, path)
+    if (old.t === "union" || next.t === "union") this.compareUnions(old, next, position, path)
+    else this.compareMembers(old, next, position, path)
   }
 
-  #compareChecks(old: ReadonlyArray<string>, next: ReadonlyArray<string>, path: string): void {
+  private compareChecks(old: ReadonlyArray<string>, next: ReadonlyArray<string>, path: string): void {
     for (const check of newChecks(old, next)) {
-      this.#report(path, `the check ${JSON.stringify(check)} is new, and stored values may fail it`)
+      this.report(path, `the check ${JSON.stringify(check)} is new, and stored values may fail it`)
     }
   }
 
   /** Compares two shapes that are no unions. */
-  #compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
+  private compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
     // A class has the bytes and the JSON of its struct.
-    if (isClassShape(old) && next.t === "struct") return this.#compare(old.encoded, next, position, path)
+    if (isClassShape(old) && next.t === "struct") return this.compare(old.encoded, next, position, path)
     if (isClassShape(next) && old.t === "struct") {
-      this.#compareChecks([], checksOf(next.type), path)
-      return this.#compare(old, next.encoded, position, path)
+      this.compareChecks([], checksOf(next.type), path)
+      return this.compare(old, next.encoded, position, path)
     }
-    if (old.t === "struct" && next.t === "struct") this.#compareStructs(old, next, position, path)
-    else if (old.t === "array" && next.t === "array") this.#compareArrays(old, next, position, path)
+    if (old.t === "struct" && next.t === "struct") this.compareStructs(old, next, position, path)
+    else if (old.t === "array" && next.t === "array") this.compareArrays(old, next, position, path)
     else if (old.t === "coded" && next.t === "coded" && old.storedAs === next.storedAs) {
-      this.#compare(old.type, next.type, "free", path)
-      this.#compare(old.encoded, next.encoded, position, isClassShape(old) ? path : `${path} (stored)`)
+      this.compare(old.type, next.type, "free", path)
+      this.compare(old.encoded, next.encoded, position, isClassShape(old) ? path : `${path} (stored)`)
     } else if (old.t === "declared" && next.t === "declared" && isSameType(old, next)) {
       const inner = position === "free" || old.encoded !== undefined ? "free" : "other"
-      old.of.forEach((shape, i) => this.#compare(shape, next.of[i]!, inner, `${path}<${i}>`))
-      if (old.encoded !== undefined) this.#compare(old.encoded, next.encoded!, position, `${path} (stored)`)
-    } else if (!includesLeaf(next, old)) return this.#changed(old, next, path)
-    else if (!hasSameBytes(old, next, position)) return this.#changed(old, next, path, ": its bytes differ")
-    if (next.t !== "literal") this.#compareChecks(checksOf(old), checksOf(next), path)
-    if (position === "member" && this.#tagsText(old) !== this.#tagsText(next)) {
-      const [was, is] = [this.#tagsText(old) || "nothing", this.#tagsText(next) || "nothing"]
-      this.#report(path, `its literal fields name it in its union. They were ${was}, and are ${is}`)
+      old.of.forEach((shape, i) => this.compare(shape, next.of[i]!, inner, `${path}<${i}>`))
+      if (old.encoded !== undefined) this.compare(old.encoded, next.encoded!, position, `${path} (stored)`)
+    } else if (!includesLeaf(next, old)) return this.changed(old, next, path)
+    else if (!hasSameBytes(old, next, position)) return this.changed(old, next, path, ": its bytes differ")
+    if (next.t !== "literal") this.compareChecks(checksOf(old), checksOf(next), path)
+    if (position === "member" && this.tagsText(old) !== this.tagsText(next)) {
+      const [was, is] = [this.tagsText(old) || "nothing", this.tagsText(next) || "nothing"]
+      this.report(path, `its literal fields name it in its union. They were ${was}, and are ${is}`)
     }
   }
 
-  #tagsText(shape: Shape): string {
-    return Array.from(this.#layouts.tags(shape), ([name, value]) => `${name}: ${value}`).join(", ")
+  private tagsText(shape: Shape): string {
+    return Array.from(this.layouts.tags(shape), ([name, value]) => `${name}: ${value}`).join(", ")
   }
 
-  #compareStructs(old: ShapeOf<"struct">, next: ShapeOf<"struct">, position: Position, path: string): void {
+  private compareStructs(old: ShapeOf<"struct">, next: ShapeOf<"struct">, position: Position, path: string): void {
     const inner = position === "free" ? "free" : position === "row" ? "rowField" : "field"
     for (const [name, field] of Object.entries(old.fields)) {
       // A field can have the name of something that every object inherits, such as "constructor".
-      if (Object.hasOwn(next.fields, name)) this.#compareFields(field, next.fields[name]!, inner, `${path}.${name}`)
-      else if (!this.#isJson || next.index.length > 0)
-        this.#report(`${path}.${name}`, "the field is gone, so its stored data would be lost")
+      if (Object.hasOwn(next.fields, name)) this.compareFields(field, next.fields[name]!, inner, `${path}.${name}`)
+      else if (!this.isJson || next.index.length > 0)
+        this.report(`${path}.${name}`, "the field is gone, so its stored data would be lost")
     }
     for (const [name, field] of Object.entries(next.fields)) {
       if (Object.hasOwn(old.fields, name)) continue
       const at = `${path}.${name}`
-      if (!field.optional) this.#report(at, "a new field must be optional, because stored values do not have it")
-      else if (old.index.length > 0)
-        this.#report(at, "a field was added to a record, which may have a key of that name")
+      if (!field.optional) this.report(at, "a new field must be optional, because stored values do not have it")
+      else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")
     }
     // Of several signatures, the first that fits a key decides its bytes.
     const hasOtherKeys = old.index.length > 1 && old.index.some(([key], i) => !equal(key, next.index[i]?.[0] ?? key))
-    if (old.index.length !== next.index.length || hasOtherKeys)
-      return this.#report(path, "its index signatures changed")
+    if (old.index.length !== next.index.length || hasOtherKeys) return this.report(path, "its index signatures changed")
     old.index.forEach(([key, value], i) => {
-      this.#compare(key, next.index[i]![0], "free", `${path} (keys)`)
-      this.#compare(value, next.index[i]![1], position === "free" ? "free" : "field", `${path}[key]`)
+      this.compare(key, next.index[i]![0], "free", `${path} (keys)`)
+      this.compare(value, next.index[i]![1], position === "free" ? "free" : "field", `${path}[key]`)
     })
   }
 
-  #compareFields(old: Field, next: Field, position: Position, path: string): void {
-    if (old.id !== next.id && !this.#isJson)
-      return this.#report(path, `its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`)
-    this.#compare(old.shape, next.shape, position, path)
-    if (old.optional && !next.optional) this.#report(path, "was optional, is required")
+  private compareFields(old: Field, next: Field, position: Position, path: string): void {
+    if (old.id !== next.id && !this.isJson)
+      return this.report(path, `its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`)
+    this.compare(old.shape, next.shape, position, path)
+    if (old.optional && !next.optional) this.report(path, "was optional, is required")
   }
 
-  #compareArrays(old: ShapeOf<"array">, next: ShapeOf<"array">, position: Position, path: string): void {
+  private compareArrays(old: ShapeOf<"array">, next: ShapeOf<"array">, position: Position, path: string): void {
     const elements = `its elements were ${describe(old)}, are ${describe(next)}`
-    if (!includesLengths(next, old)) return this.#report(path, elements)
-    const [was, is] = [old, next].map((array) => this.#layouts.elementLayout(array, position === "rowField"))
+    if (!includesLengths(next, old)) return this.report(path, elements)
+    const [was, is] = [old, next].map((array) => this.layouts.elementLayout(array, position === "rowField"))
     const inner = position === "free" ? "free" : was === "rows" || was === "wide rows" ? "row" : "other"
     const before = this.found.size
     for (let i = 0; i < Math.max(old.elements.length, next.elements.length); i++) {
       const element = elementAt(old, i)
-      if (element !== undefined) this.#compare(element, elementAt(next, i)!, inner, `${path}[${i}]`)
+      if (element !== undefined) this.compare(element, elementAt(next, i)!, inner, `${path}[${i}]`)
     }
-    old.rest.forEach((element, i) => this.#compare(element, next.rest[i]!, inner, `${path}[]`))
+    old.rest.forEach((element, i) => this.compare(element, next.rest[i]!, inner, `${path}[]`))
     if (position === "free" || this.found.size > before) return
     if (was === "rows" && is === "wide rows") {
-      this.#report(path, `its structs now have more than ${maxRowFields} fields, which changes their bytes`)
-    } else if (was !== is || hasCount(old) !== hasCount(next)) this.#report(path, `${elements}: its bytes differ`)
+      this.report(path, `its structs now have more than ${maxRowFields} fields, which changes their bytes`)
+    } else if (was !== is || hasCount(old) !== hasCount(next)) this.report(path, `${elements}: its bytes differ`)
   }
 
-  #compareUnions(oldUnion: Shape, nextUnion: Shape, position: Position, path: string): void {
-    const layouts = this.#layouts
+  private compareUnions(oldUnion: Shape, nextUnion: Shape, position: Position, path: string): void {
+    const layouts = this.layouts
     const unionChecks = (shape: Shape) =>
       layouts.flatten(shape).flatMap((each) => (each.t === "union" ? checksOf(each) : []))
-    this.#compareChecks(unionChecks(oldUnion), unionChecks(nextUnion), path)
-    const membersOf = (union: Shape) => (this.#isJson ? withoutRepeats(layouts.members(union)) : layouts.members(union))
+    this.compareChecks(unionChecks(oldUnion), unionChecks(nextUnion), path)
+    const membersOf = (union: Shape) => (this.isJson ? withoutRepeats(layouts.members(union)) : layouts.members(union))
     const [old, next] = [membersOf(oldUnion), membersOf(nextUnion)]
-    const successors = this.#successors(old, next)
-    const keepsMarks = !this.#isJson || equal(oldUnion, nextUnion)
+    const successors = this.successors(old, next)
+    const keepsMarks = !this.isJson || equal(oldUnion, nextUnion)
     old.forEach((member, i) => {
       const successor = successors[i]
-      if (successor === undefined) return this.#report(path, `${describe(member)} is gone from the union`)
-      const name = layouts.stored(member).map((each) => this.#tagsText(each))[0] || describe(member)
-      this.#compare(member, successor, position, old.length > 1 ? `${path} (${name})` : path)
+      if (successor === undefined) return this.report(path, `${describe(member)} is gone from the union`)
+      const name = layouts.stored(member).map((each) => this.tagsText(each))[0] || describe(member)
+      this.compare(member, successor, position, old.length > 1 ? `${path} (${name})` : path)
       // When a Schema decodes a union, it takes the first member that accepts the value, even if the bytes name another
       // member. So a member that now stands earlier (a rival) can change what a stored value reads as.
       const rivals = unionChecks(nextUnion).includes(oneOf) ? next : next.slice(0, next.indexOf(successor))
       const rival = rivals.find((each) => {
         const before = successors.indexOf(each)
         const wasBefore = before !== -1 && before < i && equal(old[before]!, each)
-        return each !== successor && this.#mayTake(each, member, wasBefore, position)
+        return each !== successor && this.mayTake(each, member, wasBefore, position)
       })
-      if (rival !== undefined) this.#report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
+      if (rival !== undefined) this.report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
       if (keepsMarks) return
       // Of two members whose JSON looks alike, one gets a mark. A new or moved member can change which one.
       const twin = next.find((each, at) => {
@@ -261,7 +259,7 @@ class Comparison {
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
         return each !== successor && !isInPlace && mayGetMark(layouts, member, each, old)
       })
-      if (twin !== undefined) this.#report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
+      if (twin !== undefined) this.report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
     })
   }
 
@@ -271,21 +269,21 @@ class Comparison {
    * are the exception: `SchemaBinary` bypasses the Schema if it has no check or transformation, so such values may
    * exist.
    */
-  #mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
+  private mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
     if (isPassedOn(rival) && isPassedOn(member)) return false
-    const layouts = this.#layouts
+    const layouts = this.layouts
     const firsts = layouts.stored(rival).filter(({ t }) => !wasBefore || (t === "struct" && position !== "free"))
     return firsts.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))
   }
 
   /** For each old member, the new one that takes its place. */
-  #successors(old: ReadonlyArray<Shape>, next: ReadonlyArray<Shape>): ReadonlyArray<Shape | undefined> {
-    const layouts = this.#layouts
+  private successors(old: ReadonlyArray<Shape>, next: ReadonlyArray<Shape>): ReadonlyArray<Shape | undefined> {
+    const layouts = this.layouts
     const kinds = (member: Shape) => [...new Set(layouts.stored(member).map(kindOf))].toSorted().join()
     const name = (member: Shape) =>
       layouts
         .stored(member)
-        .map((each) => this.#tagsText(each))
+        .map((each) => this.tagsText(each))
         .join()
     const successors: Array<Shape | undefined> = old.map((member) => next.find((each) => equal(each, member)))
     const assign = (fits: (member: Shape, each: Shape) => boolean) =>

@@ -9,20 +9,20 @@ export const maxRowFields = 30
 
 /** The layouts of the nodes of some shapes. */
 export class Layouts {
-  readonly #targets = new Map<Shape, Shape>()
+  private readonly targets = new Map<Shape, Shape>()
 
   constructor(...roots: ReadonlyArray<Shape>) {
-    for (const root of roots) this.#findTargets(root, [])
+    for (const root of roots) this.findTargets(root, [])
   }
 
-  #findTargets(shape: Shape, above: ReadonlyArray<Shape>): void {
-    if (shape.t === "ref") this.#targets.set(shape, above[shape.depth] ?? shape)
-    for (const child of childrenOf(shape)) this.#findTargets(child, [...above, shape])
+  private findTargets(shape: Shape, above: ReadonlyArray<Shape>): void {
+    if (shape.t === "ref") this.targets.set(shape, above[shape.depth] ?? shape)
+    for (const child of childrenOf(shape)) this.findTargets(child, [...above, shape])
   }
 
   /** The node itself, or the one that it refers to. */
   resolve(shape: Shape): Shape {
-    return this.#targets.get(shape) ?? shape
+    return this.targets.get(shape) ?? shape
   }
 
   /** A union, and all unions in it, with their members. Any other shape is its own single member. */
@@ -50,13 +50,13 @@ export class Layouts {
   hasSelector(shape: Shape): boolean {
     const stored = this.stored(shape)
     if (new Set(stored.map(kindOf)).size > 1) return true
-    return stored.some((member) => this.tags(member).size > 0) && this.#isStoredAsUnion(shape)
+    return stored.some((member) => this.tags(member).size > 0) && this.isStoredAsUnion(shape)
   }
 
-  #isStoredAsUnion(given: Shape): boolean {
+  private isStoredAsUnion(given: Shape): boolean {
     const shape = this.resolve(given)
     const encoded = encodedOf(shape)
-    return encoded === undefined ? shape.t === "union" : this.#isStoredAsUnion(encoded)
+    return encoded === undefined ? shape.t === "union" : this.isStoredAsUnion(encoded)
   }
 
   /** The required fields or elements that have a single literal. Together they name a member of a union. */
@@ -64,28 +64,28 @@ export class Layouts {
     const parts = shape.t === "struct" ? shape.fields : shape.t === "array" ? shape.elements : []
     return new Map(
       Object.entries(parts).flatMap(([name, field]) => {
-        const stored = this.#lastEncoding(field.shape)
+        const stored = this.lastEncoding(field.shape)
         return !field.optional && stored.t === "literal" ? [[name, stored.value] as const] : []
       })
     )
   }
 
   /** A client can send a shape that encodes to itself. A loop would never end then, and this throws. */
-  #lastEncoding(given: Shape): Shape {
+  private lastEncoding(given: Shape): Shape {
     const shape = this.resolve(given)
-    return shape.t === "coded" ? this.#lastEncoding(shape.encoded) : shape
+    return shape.t === "coded" ? this.lastEncoding(shape.encoded) : shape
   }
 
   /** The kind of a whole value that has a codec of its own (`ValueCodec.ts`), or `undefined`. */
   primitiveKind(shape: Shape): PrimitiveKind | undefined {
-    const kinds = new Set(this.#encodedMembers(shape).map(kindOf))
+    const kinds = new Set(this.encodedMembers(shape).map(kindOf))
     return kinds.size === 1 ? primitiveKinds.find((kind) => kinds.has(kind)) : undefined
   }
 
   /** What the Schema encodes to. Only `SchemaBinary` goes on to convert declared types. */
-  #encodedMembers(shape: Shape, seen = new Set<Shape>()): ReadonlyArray<Shape> {
+  private encodedMembers(shape: Shape, seen = new Set<Shape>()): ReadonlyArray<Shape> {
     return this.flatten(shape, seen).flatMap((member) =>
-      member.t === "union" ? [] : member.t === "coded" ? this.#encodedMembers(member.encoded, seen) : [member]
+      member.t === "union" ? [] : member.t === "coded" ? this.encodedMembers(member.encoded, seen) : [member]
     )
   }
 
@@ -105,23 +105,23 @@ export class Layouts {
   /** Whether the Schema of the stored member `first` may accept a value of the stored member `other`. */
   mayAccept(first: Shape, other: Shape): boolean {
     if (kindOf(first) === "json" || kindOf(other) === "json") return true
-    if (first.t === "struct") return this.#structMayAccept(first, other)
+    if (first.t === "struct") return this.structMayAccept(first, other)
     if (first.t === "literal" && other.t === "literal") return first.value === other.value
-    return kindOf(first) === kindOf(other) && !this.#haveOtherTags(first, other)
+    return kindOf(first) === kindOf(other) && !this.haveOtherTags(first, other)
   }
 
-  #structMayAccept(first: ShapeOf<"struct">, other: Shape): boolean {
+  private structMayAccept(first: ShapeOf<"struct">, other: Shape): boolean {
     const required = Object.keys(first.fields).filter((name) => !first.fields[name]!.optional)
     if (other.t === "struct") {
       const hasField = (name: string) => other.index.length > 0 || Object.hasOwn(other.fields, name)
-      return required.every(hasField) && !this.#haveOtherTags(first, other)
+      return required.every(hasField) && !this.haveOtherTags(first, other)
     }
     if (other.t !== "declared") return false
     const tag = this.tags(first).get("_tag")
     return required.every((name) => builtInFields.test(name)) && (tag === undefined || builtInTags.test(tag))
   }
 
-  #haveOtherTags(a: Shape, b: Shape): boolean {
+  private haveOtherTags(a: Shape, b: Shape): boolean {
     const tags = this.tags(b)
     return [...this.tags(a)].some(([name, value]) => (tags.get(name) ?? value) !== value)
   }

@@ -17,35 +17,35 @@ interface MessageTarget {
 }
 
 export class DeliveredMessages {
-  readonly #delivered = new Map<string, MessageTarget & { readonly sinceMillis: number }>()
-  #sweptMillis = 0
+  private readonly delivered = new Map<string, MessageTarget & { readonly sinceMillis: number }>()
+  private sweptMillis = 0
 
   has(messageId: string, now: number): boolean {
-    const delivery = this.#delivered.get(messageId)
+    const delivery = this.delivered.get(messageId)
     // The clock may have been set back.
     return delivery !== undefined && Math.abs(now - delivery.sinceMillis) < redeliverMillis
   }
 
   add(messageId: string, now: number, { entityId, entityType, shard }: MessageTarget): void {
-    if (Math.abs(now - this.#sweptMillis) >= redeliverMillis) {
-      this.#sweptMillis = now
-      for (const id of this.#delivered.keys()) if (!this.has(id, now)) this.#delivered.delete(id)
+    if (Math.abs(now - this.sweptMillis) >= redeliverMillis) {
+      this.sweptMillis = now
+      for (const id of this.delivered.keys()) if (!this.has(id, now)) this.delivered.delete(id)
     }
-    this.#delivered.set(messageId, { shard, entityType, entityId, sinceMillis: now })
+    this.delivered.set(messageId, { shard, entityType, entityId, sinceMillis: now })
   }
 
   delete(messageId: string): void {
-    this.#delivered.delete(messageId)
+    this.delivered.delete(messageId)
   }
 
   deleteShards(shards: ReadonlyArray<string>): void {
     const all = new Set(shards)
-    for (const [id, { shard }] of this.#delivered) if (all.has(shard)) this.#delivered.delete(id)
+    for (const [id, { shard }] of this.delivered) if (all.has(shard)) this.delivered.delete(id)
   }
 
   deleteEntities(addresses: ReadonlyArray<EntityAddress>): void {
     const all = new Set(addresses.map(entityKey))
-    for (const [id, target] of this.#delivered) if (all.has(entityKey(target))) this.#delivered.delete(id)
+    for (const [id, target] of this.delivered) if (all.has(entityKey(target))) this.delivered.delete(id)
   }
 }
 

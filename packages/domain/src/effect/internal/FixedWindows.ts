@@ -52,19 +52,19 @@ interface Answered {
 }
 
 export class FixedWindows {
-  readonly #key = new KeyOf<string>(Schema.String, "a rate limit")
-  readonly #cells: CounterCells<StoredWindow>
-  readonly #base: Collection<number>
-  readonly #limits = new Map<string, Limit>()
+  private readonly key = new KeyOf<string>(Schema.String, "a rate limit")
+  private readonly cells: CounterCells<StoredWindow>
+  private readonly base: Collection<number>
+  private readonly limits = new Map<string, Limit>()
 
   constructor(name: string) {
-    this.#cells = new CounterCells({ name, key: this.#key })
-    this.#base = this.#cells.base
+    this.cells = new CounterCells({ name, key: this.key })
+    this.base = this.cells.base
   }
 
   /** Answers as `takeFromWindow` does. Call it outside transactions. */
   take(name: string, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
-    const step = (tx: TxView) => this.#step(tx, this.#limitOf(name), request)
+    const step = (tx: TxView) => this.step(tx, this.limitOf(name), request)
     return withVersion(
       Store,
       "take",
@@ -76,70 +76,74 @@ export class FixedWindows {
             limit.counter.known = { period: written.window, cell: { value: written.value, version } }
           return Effect.succeed(answer)
         }
-        if (sums !== undefined) return this.#admitOrRefund(value, (value.window.rest ?? 0) + sums[0]!, request)
+        if (sums !== undefined) return this.admitOrRefund(value, (value.window.rest ?? 0) + sums[0]!, request)
         // The reply to a commit that was sent twice lacks the sum. The present sum is no lower, so it admits no more. Another
         // request may have changed the window since, so the window is read again, too.
-        const presentSum = this.#base.operation("count", (tx) => {
-          const present = this.#sameWindow(tx, value)
+        const presentSum = this.base.operation("count", (tx) => {
+          const present = this.sameWindow(tx, value)
           return present && (present.rest ?? 0) + tx.counter(value.limit.counter.count)
         })
         return Effect.flatMap(presentSum, (tokens) =>
-          tokens === undefined ? this.take(name, request) : this.#admitOrRefund(value, tokens, request)
+          tokens === undefined ? this.take(name, request) : this.admitOrRefund(value, tokens, request)
         )
       },
-      { opening: this.#base.opening }
+      { opening: this.base.opening }
     )
   }
 
   /** The same without the counter's shortcut, which needs the reply to a commit. So it can join a transaction. */
   takeByReading(name: string, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
-    return this.#base.operation("take", (tx) => this.#read(tx, this.#limitOf(name), request).answer)
+    return this.base.operation("take", (tx) => this.read(tx, this.limitOf(name), request).answer)
   }
 
-  #step(tx: TxView, limit: Limit, request: WindowRequest): Answered | Counted {
+  private step(tx: TxView, limit: Limit, request: WindowRequest): Answered | Counted {
     const { counter } = limit
     const { count, known } = counter
     const knownNowMillis = nowMillisAfter(tx, count, known?.period.atMillis)
     const isFull = limit.fullUntilMillis > knownNowMillis
-    if (request.tokens !== 1 || request.limit === undefined || isFull) return this.#read(tx, limit, request)
+    if (request.tokens !== 1 || request.limit === undefined || isFull) return this.read(tx, limit, request)
     // `assume` saves the read of the window: it guesses that the cell is as this process last saw it. If that window is
     // over, another process has probably replaced it, and the guess would cost a conflict.
     if (known !== undefined && isOpen(known.period, knownNowMillis, request)) assume(tx, counter.period, known.cell)
-    const window = this.#cells.periodOf(tx, counter)
+    const window = this.cells.periodOf(tx, counter)
     const nowMillis = nowMillisAfter(tx, count, window?.atMillis)
     // The counter of a window that is over is of no use, and was not fetched.
     if (window === undefined || !isOpen(window, nowMillis, request))
-      return this.#write(tx, limit, takeFromWindow(undefined, nowMillis, request), nowMillis)
+      return this.write(tx, limit, takeFromWindow(undefined, nowMillis, request), nowMillis)
     tx.add(count, 1)
     return { limit, window, nowMillis }
   }
 
   /** `tokens` includes the token of this request. */
-  #admitOrRefund(counted: Counted, tokens: number, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
+  private admitOrRefund(
+    counted: Counted,
+    tokens: number,
+    request: WindowRequest
+  ): Effect.Effect<Answer, StoreError, Store> {
     const { limit, nowMillis, window } = counted
     const { answer, next } = takeFromWindow({ tokens: tokens - 1, endMillis: window.endMillis }, nowMillis, request)
     if (next !== undefined) return Effect.succeed(answer)
     limit.fullUntilMillis = window.endMillis
-    const refund = (tx: TxView) => void (this.#sameWindow(tx, counted) && tx.add(limit.counter.count, -1))
-    return Effect.as(this.#base.operation("refund", refund), answer)
+    const refund = (tx: TxView) => void (this.sameWindow(tx, counted) && tx.add(limit.counter.count, -1))
+    return Effect.as(this.base.operation("refund", refund), answer)
   }
 
   /** Reads the window in which a token was counted. `undefined` if that window is gone. */
-  #sameWindow(tx: TxView, { limit, window }: Counted): StoredWindow | undefined {
-    const present = this.#cells.periodOf(tx, limit.counter)
+  private sameWindow(tx: TxView, { limit, window }: Counted): StoredWindow | undefined {
+    const present = this.cells.periodOf(tx, limit.counter)
     return present?.endMillis === window.endMillis ? present : undefined
   }
 
-  #read(tx: TxView, limit: Limit, request: WindowRequest): Answered {
+  private read(tx: TxView, limit: Limit, request: WindowRequest): Answered {
     const { counter } = limit
     tx.prefetch([counter.period, counter.count], [])
-    const stored = this.#cells.periodOf(tx, counter)
+    const stored = this.cells.periodOf(tx, counter)
     const nowMillis = nowMillisAfter(tx, counter.count, stored?.atMillis)
     const before = stored && { endMillis: stored.endMillis, tokens: (stored.rest ?? 0) + tx.counter(counter.count) }
-    return this.#write(tx, limit, takeFromWindow(before, nowMillis, request), nowMillis)
+    return this.write(tx, limit, takeFromWindow(before, nowMillis, request), nowMillis)
   }
 
-  #write(tx: TxView, limit: Limit, { answer, next }: Step<Window, Answer>, nowMillis: number): Answered {
+  private write(tx: TxView, limit: Limit, { answer, next }: Step<Window, Answer>, nowMillis: number): Answered {
     if (next === undefined) return { limit, answer }
     const { endMillis, tokens } = next.state
     const count = Number.isSafeInteger(tokens) ? tokens : 0
@@ -149,18 +153,18 @@ export class FixedWindows {
       atMillis: nowMillis,
       rest: tokens - count || undefined
     }
-    this.#base.values.registerSchema(tx)
-    const value = this.#cells.setPeriod(tx, limit.counter, window)
+    this.base.values.registerSchema(tx)
+    const value = this.cells.setPeriod(tx, limit.counter, window)
     tx.set(limit.counter.count, fromCounter(count))
     return { limit, answer, written: { window, value } }
   }
 
-  #limitOf(name: string): Limit {
-    let limit = this.#limits.get(name)
+  private limitOf(name: string): Limit {
+    let limit = this.limits.get(name)
     if (limit === undefined) {
-      limit = { counter: this.#cells.counterAt(this.#key.encode(this.#base.items, name)), fullUntilMillis: 0 }
-      if (this.#limits.size >= maxKnownCounters) this.#limits.clear()
-      this.#limits.set(name, limit)
+      limit = { counter: this.cells.counterAt(this.key.encode(this.base.items, name)), fullUntilMillis: 0 }
+      if (this.limits.size >= maxKnownCounters) this.limits.clear()
+      this.limits.set(name, limit)
     }
     return limit
   }

@@ -46,11 +46,11 @@ const notStored = (reply: Reply.Encoded, why: string) =>
 export class Messages {
   readonly mailbox: Mailbox.Mailbox
   readonly delivered = new DeliveredMessages()
-  readonly #locks: ShardLocks
+  private readonly locks: ShardLocks
 
   constructor(name: string, locks: ShardLocks) {
     this.mailbox = Mailbox.make(name)
-    this.#locks = locks
+    this.locks = locks
   }
 
   // Requests ---------------------------------------------------------------------------------------------------------
@@ -68,7 +68,7 @@ export class Messages {
         if (known !== undefined) {
           return MessageStorage.SaveResultEncoded.Duplicate({
             originalId: Snowflake.Snowflake(known[0]),
-            lastReceivedReply: Option.map(yield* this.#lastReceived(...known), replyOf)
+            lastReceivedReply: Option.map(yield* this.lastReceived(...known), replyOf)
           })
         }
         const { entityId, entityType, shardId } = envelope.address
@@ -82,13 +82,13 @@ export class Messages {
   }
 
   /** The reply after which the sender of a duplicate goes on. */
-  #lastReceived(id: bigint, request: StoredRequest) {
+  private lastReceived(id: bigint, request: StoredRequest) {
     return request.exit !== null && request.acknowledged === request.chunks
       ? Effect.succeedSome(request.exit)
-      : this.#chunk(id, request.acknowledged - 1)
+      : this.chunk(id, request.acknowledged - 1)
   }
 
-  #chunk(id: bigint, number: number): Effect.Effect<Option.Option<Requests.Json>, StoreError, Store> {
+  private chunk(id: bigint, number: number): Effect.Effect<Option.Option<Requests.Json>, StoreError, Store> {
     return number < 0 ? Effect.succeedNone : this.mailbox.chunks.get([id, number])
   }
 
@@ -107,7 +107,7 @@ export class Messages {
   }
 
   /** Finds requests with messages that were not delivered yet, at least `limit` if there are so many. */
-  #open(
+  private open(
     shards: ReadonlyArray<string>,
     now: number,
     { addresses, limit = Number.POSITIVE_INFINITY }: NonNullable<Parameters<Encoded["unprocessedMessages"]>[2]>
@@ -115,7 +115,7 @@ export class Messages {
     return Effect.gen({ self: this }, function* () {
       const entities = addresses && new Set(addresses.map(entityKey))
       const found: Array<bigint> = []
-      let positions = (yield* this.#locks.heldShards(shards)).map((shard) => ({
+      let positions = (yield* this.locks.heldShards(shards)).map((shard) => ({
         shard,
         after: undefined as InboxKey | undefined
       }))
@@ -148,7 +148,7 @@ export class Messages {
         if (request === undefined || !Requests.isOpen(request) || (request.deliverAtMillis ?? 0) > now) continue
         const requestId = String(ids[i])
         for (const message of Requests.messagesOf(requestId, request)) {
-          const last = message.id === requestId ? yield* this.#chunk(ids[i]!, request.chunks - 1) : Option.none()
+          const last = message.id === requestId ? yield* this.chunk(ids[i]!, request.chunks - 1) : Option.none()
           const lastSentReply = Option.map(last, replyOf)
           messages.push({ id: message.id, request, envelope: envelopeOf(message), lastSentReply })
         }
@@ -164,7 +164,7 @@ export class Messages {
     options: Parameters<Encoded["unprocessedMessages"]>[2] = {}
   ) {
     return Effect.gen({ self: this }, function* () {
-      const all = yield* this.messagesOf(yield* this.#open(shards, now, options), now)
+      const all = yield* this.messagesOf(yield* this.open(shards, now, options), now)
       const taken = all.filter(({ id }) => !this.delivered.has(id, now)).slice(0, options.limit)
       for (const { id, request } of taken) this.delivered.add(id, now, request)
       return taken
@@ -179,10 +179,10 @@ export class Messages {
     const stored = { id: reply.id, json: JSON.stringify(reply) }
     return this.mailbox.change(id, (request) =>
       Effect.gen({ self: this }, function* () {
-        const same = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.#chunk(id, reply.sequence))
+        const same = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
         if (same?.id === reply.id) return undefined
         if (same !== null || request.exit !== null) return yield* notStored(reply, "there is another one already")
-        if ((yield* this.#locks.heldShards([request.shard])).length === 0) {
+        if ((yield* this.locks.heldShards([request.shard])).length === 0) {
           const why = `this runner has lost the shard ${request.shard}. The runner that holds it now will answer the request`
           return yield* notStored(reply, why)
         }
@@ -200,7 +200,7 @@ export class Messages {
   clearReplies(id: bigint, expected: bigint | undefined) {
     return this.mailbox.change(id, (request) =>
       Effect.gen({ self: this }, function* () {
-        const last = request.exit ?? Option.getOrUndefined(yield* this.#chunk(id, request.chunks - 1))
+        const last = request.exit ?? Option.getOrUndefined(yield* this.chunk(id, request.chunks - 1))
         if (expected !== undefined && last?.id !== String(expected)) return undefined
         yield* removeByKeys(this.mailbox.chunks, { prefix: [id] })
         return Requests.restarted(request, expected !== undefined)

@@ -27,48 +27,48 @@ interface Runner {
 }
 
 export class RunnerSessions {
-  readonly #scope: Scope.Scope
+  private readonly scope: Scope.Scope
   /** By the address of the runner. Usually there is one. */
-  readonly #runners = new Map<string, Runner>()
-  readonly #opening = Semaphore.makeUnsafe(1)
+  private readonly runners = new Map<string, Runner>()
+  private readonly opening = Semaphore.makeUnsafe(1)
 
   /** The sessions end with the scope. */
   constructor(scope: Scope.Scope) {
-    this.#scope = scope
+    this.scope = scope
   }
 
   /** Whether this process has, or had, a runner. */
   get hasRunners(): boolean {
-    return this.#runners.size > 0
+    return this.runners.size > 0
   }
 
   /** The sessions that are not lost. */
   get currentSessions(): ReadonlyArray<string> {
-    return Array.from(this.#runners.keys(), (address) => this.sessionOf(address)).filter((id) => id !== undefined)
+    return Array.from(this.runners.keys(), (address) => this.sessionOf(address)).filter((id) => id !== undefined)
   }
 
   /** The session of a runner, unless it was lost. */
   sessionOf(address: string): string | undefined {
-    const session = this.#runners.get(address)?.session
+    const session = this.runners.get(address)?.session
     return session === undefined || session.isLost() ? undefined : session.id
   }
 
   /** Returns the session of a runner. Opens one if there is none, or if it was lost. */
   open(address: string): Effect.Effect<string, StoreError, Store> {
-    return this.#opening.withPermits(1)(
+    return this.opening.withPermits(1)(
       Effect.gen({ self: this }, function* () {
         const id = this.sessionOf(address)
         if (id !== undefined && (yield* existingSessions([id])).has(id)) return id
-        const before = this.#runners.get(address)
+        const before = this.runners.get(address)
         if (before !== undefined) yield* Scope.close(before.scope, Exit.void)
         // The caller is a part of the cluster, so it has the configuration.
         const config = yield* Effect.serviceOption(ShardingConfig.ShardingConfig)
         const { shardLockExpiration: lease } = Option.getOrElse(config, () => ShardingConfig.defaults)
-        const scope = yield* Scope.fork(this.#scope)
+        const scope = yield* Scope.fork(this.scope)
         const session = yield* Effect.onError(Scope.provide(Sessions.make({ lease }), scope), () =>
           Scope.close(scope, Exit.void)
         )
-        this.#runners.set(address, { session, scope })
+        this.runners.set(address, { session, scope })
         return session.id
       })
     )

@@ -31,20 +31,20 @@ export const Registered = Schema.Struct({
 type StoreEffect<A> = Effect.Effect<A, StoreError, Store>
 
 export class ShardLocks {
-  readonly #sessions: RunnerSessions
-  readonly #runners: DMap.DMap<string, typeof Registered.Type>
+  private readonly sessions: RunnerSessions
+  private readonly runners: DMap.DMap<string, typeof Registered.Type>
   /** The session that holds each shard. */
-  readonly #shards: DMap.DMap<string, string>
+  private readonly shards: DMap.DMap<string, string>
 
   constructor(name: string, sessions: RunnerSessions) {
-    this.#sessions = sessions
-    this.#runners = DMap.make(`${name}/runners`, { key: Schema.String, value: Registered })
-    this.#shards = DMap.make(`${name}/shards`, { key: Schema.String, value: Schema.String })
+    this.sessions = sessions
+    this.runners = DMap.make(`${name}/runners`, { key: Schema.String, value: Registered })
+    this.shards = DMap.make(`${name}/shards`, { key: Schema.String, value: Schema.String })
   }
 
   /** The registered runners that live, by address. */
-  readonly #alive: StoreEffect<ReadonlyArray<readonly [string, typeof Registered.Type]>> = Effect.suspend(() =>
-    Effect.flatMap(this.#runners.entries(), (all) =>
+  private readonly alive: StoreEffect<ReadonlyArray<readonly [string, typeof Registered.Type]>> = Effect.suspend(() =>
+    Effect.flatMap(this.runners.entries(), (all) =>
       Effect.map(existingSessions(all.map(([, { session }]) => session)), (alive) =>
         all.filter(([, { session }]) => alive.has(session))
       )
@@ -54,15 +54,15 @@ export class ShardLocks {
   /** Registers a runner, and returns the number of its machine. */
   register(address: string, runner: string, healthy: boolean): StoreEffect<number> {
     return Effect.gen({ self: this }, function* () {
-      const session = yield* this.#sessions.open(address)
+      const session = yield* this.sessions.open(address)
       const put = Effect.gen({ self: this }, function* () {
-        const alive = yield* this.#alive
+        const alive = yield* this.alive
         const addresses = new Set(alive.map(([address]) => address))
-        yield* this.#runners.removeMany((yield* this.#runners.keys()).filter((address) => !addresses.has(address)))
+        yield* this.runners.removeMany((yield* this.runners.keys()).filter((address) => !addresses.has(address)))
         const known = alive.find(([one]) => one === address)?.[1]
         const isOwn = known?.session === session
         const machine = isOwn ? known.machine : yield* unusedMachine(alive.map(([, { machine }]) => machine))
-        yield* this.#runners.set(address, { runner, healthy, machine, session })
+        yield* this.runners.set(address, { runner, healthy, machine, session })
         return { machine, isTaken: known !== undefined && !isOwn }
       })
       const { isTaken, machine } = yield* Tx.transact(put)
@@ -76,8 +76,8 @@ export class ShardLocks {
   }
 
   unregister(address: string): StoreEffect<void> {
-    const own = this.#sessions.sessionOf(address)
-    return this.#runners.modifyAt(
+    const own = this.sessions.sessionOf(address)
+    return this.runners.modifyAt(
       address,
       Option.filter(({ session }) => session !== own)
     )
@@ -85,17 +85,17 @@ export class ShardLocks {
 
   /** Returns the shards that the runner has now. */
   acquire(address: string, wanted: ReadonlyArray<string>): StoreEffect<Array<string>> {
-    return Effect.flatMap(this.#sessions.open(address), (session) =>
+    return Effect.flatMap(this.sessions.open(address), (session) =>
       Tx.transact(
         Effect.gen({ self: this }, function* () {
-          const holders = new Map(yield* this.#shards.entries())
+          const holders = new Map(yield* this.shards.entries())
           const alive = yield* existingSessions([...holders.values(), session])
           // The next call opens another session.
           if (!alive.has(session)) return []
           const isFree = (holder: string | undefined) =>
             holder === undefined || holder === session || !alive.has(holder)
           const free = wanted.filter((shard) => isFree(holders.get(shard)))
-          yield* this.#shards.setMany(free.map((shard) => [shard, session]))
+          yield* this.shards.setMany(free.map((shard) => [shard, session]))
           return free
         })
       )
@@ -103,14 +103,14 @@ export class ShardLocks {
   }
 
   /** Returns which of these shards the sessions hold. */
-  #heldBy(sessions: ReadonlyArray<string>, wanted: ReadonlyArray<string>): StoreEffect<Array<string>> {
+  private heldBy(sessions: ReadonlyArray<string>, wanted: ReadonlyArray<string>): StoreEffect<Array<string>> {
     return Tx.transact(
       Effect.gen({ self: this }, function* () {
         const alive = yield* existingSessions(sessions)
         if (wanted.length === 0) return []
         const isOne = wanted.length === 1
         const range = isOne ? { from: wanted[0]!, through: wanted[0]! } : undefined
-        const holders = new Map(yield* this.#shards.entries(range))
+        const holders = new Map(yield* this.shards.entries(range))
         return wanted.filter((shard) => alive.has(holders.get(shard) ?? ""))
       })
     )
@@ -121,15 +121,15 @@ export class ShardLocks {
    * commits. Returns all of them if this process has no runners.
    */
   heldShards(wanted: ReadonlyArray<string>): StoreEffect<ReadonlyArray<string>> {
-    return this.#sessions.hasRunners ? this.#heldBy(this.#sessions.currentSessions, wanted) : Effect.succeed(wanted)
+    return this.sessions.hasRunners ? this.heldBy(this.sessions.currentSessions, wanted) : Effect.succeed(wanted)
   }
 
   release(address: string, shouldRelease: (shard: string) => boolean): StoreEffect<void> {
     return Tx.transact(
       Effect.gen({ self: this }, function* () {
-        const own = this.#sessions.sessionOf(address)
-        const held = (yield* this.#shards.entries()).filter(([shard, holder]) => holder === own && shouldRelease(shard))
-        yield* this.#shards.removeMany(held.map(([shard]) => shard))
+        const own = this.sessions.sessionOf(address)
+        const held = (yield* this.shards.entries()).filter(([shard, holder]) => holder === own && shouldRelease(shard))
+        yield* this.shards.removeMany(held.map(([shard]) => shard))
       })
     )
   }
@@ -143,14 +143,14 @@ export class ShardLocks {
       )
     return {
       getRunners: run(
-        Effect.map(Tx.transact(this.#alive), (alive) => alive.map(([, { healthy, runner }]) => [runner, healthy]))
+        Effect.map(Tx.transact(this.alive), (alive) => alive.map(([, { healthy, runner }]) => [runner, healthy]))
       ),
       register: (address, runner, healthy) => run(this.register(address, runner, healthy)),
       unregister: (address) => run(this.unregister(address)),
       setRunnerHealth: (address, healthy) =>
-        run(Effect.asVoid(this.#runners.modify(address, (runner) => ({ ...runner, healthy })))),
+        run(Effect.asVoid(this.runners.modify(address, (runner) => ({ ...runner, healthy })))),
       acquire: (address, wanted) => run(this.acquire(address, wanted)),
-      refresh: (address, wanted) => run(this.#heldBy([this.#sessions.sessionOf(address) ?? ""], wanted)),
+      refresh: (address, wanted) => run(this.heldBy([this.sessions.sessionOf(address) ?? ""], wanted)),
       release: (address, shard) => run(this.release(address, (one) => one === shard)),
       releaseAll: (address) => run(this.release(address, () => true))
     }

@@ -39,7 +39,7 @@ interface Known {
    * - `forbidden`: the transaction can't relay, for example because this process may not write to the queue.
    */
   state: "unknown" | "relayed" | "forbidden"
-  /** How many relays in a row `#probeAgain` has allowed (see `maxFurtherRelays`). */
+  /** How many relays in a row `probeAgain` has allowed (see `maxFurtherRelays`). */
   furtherRelays: number
   /** The last attempt that has probed again. */
   checkedIn?: TxView
@@ -58,8 +58,8 @@ interface Rounds {
 export class CatchUp implements CatchesUp {
   readonly inbox: Inbox
   isEnabled = true
-  readonly #known = new WeakMap<object, Map<string, Known>>()
-  readonly #rounds = new WeakMap<object, Rounds>()
+  private readonly known = new WeakMap<object, Map<string, Known>>()
+  private readonly rounds = new WeakMap<object, Rounds>()
 
   constructor(inbox: Inbox) {
     this.inbox = inbox
@@ -72,20 +72,20 @@ export class CatchUp implements CatchesUp {
   before<A>(tx: TxView, read: () => A, subject?: Subject): A {
     if (!this.isEnabled || !hasInbox(tx)) return read()
     const { id, queue = this.inbox.name } = subject ?? {}
-    const known = this.#knownTo(tx, queue)
+    const known = this.knownTo(tx, queue)
     if (known.state !== "unknown") return read()
     const waiting = InboxCells.rangeOf(queue, "waiting")
     known.probe.begin(tx, waiting)
     const result = read()
     if (!known.probe.finds(tx, waiting)) return result
     if (id !== undefined && !known.probe.finds(tx, InboxCells.idRange(queue, id))) return result
-    return restartAfter(tx, this.#relay(tx, queue, known))
+    return restartAfter(tx, this.relay(tx, queue, known))
   }
 
   /** Like `before`, for a call that shows jobs to a body. The transaction probes again after that body. */
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A {
     const result = this.before(tx, read, subject)
-    if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.#probeAgain(root, subject)))
+    if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.probeAgain(root, subject)))
       tx.wakeAt(tx.nowMillis() + waitingProbeMillis)
     return result
   }
@@ -94,8 +94,8 @@ export class CatchUp implements CatchesUp {
    * Probes once more after the body. The body may have read a commit of `PostgresTx` that came after the first probe.
    * The transaction must then also see the jobs that the SQL of that commit has added.
    */
-  #probeAgain(root: TxView, subject: Subject | undefined): void {
-    const known = this.#knownTo(root, subject?.queue ?? this.inbox.name)
+  private probeAgain(root: TxView, subject: Subject | undefined): void {
+    const known = this.knownTo(root, subject?.queue ?? this.inbox.name)
     if (known.checkedIn !== root && known.state !== "forbidden") {
       known.checkedIn = root
       known.probe.forgetOld(root)
@@ -112,23 +112,23 @@ export class CatchUp implements CatchesUp {
 
   /** Whether rows may still wait after `before`, because this transaction can't relay. */
   isForbidden(tx: TxView): boolean {
-    return this.#known.get(transactionOf(tx))?.get(this.inbox.name)?.state === "forbidden"
+    return this.known.get(transactionOf(tx))?.get(this.inbox.name)?.state === "forbidden"
   }
 
-  #knownTo(tx: TxView, queue: string): Known {
+  private knownTo(tx: TxView, queue: string): Known {
     const transaction = transactionOf(tx)
-    const byQueue = this.#known.get(transaction) ?? new Map<string, Known>()
+    const byQueue = this.known.get(transaction) ?? new Map<string, Known>()
     const known = byQueue.get(queue) ?? {
       probe: new InboxProbe(),
       furtherRelays: 0,
       state: allowsOtherCommits(tx) ? "unknown" : "forbidden"
     }
-    this.#known.set(transaction, byQueue.set(queue, known))
+    this.known.set(transaction, byQueue.set(queue, known))
     return known
   }
 
-  #relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
-    const relay = queue === this.inbox.name ? this.#round(store) : this.inbox.untyped(queue).catchUp()
+  private relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
+    const relay = queue === this.inbox.name ? this.round(store) : this.inbox.untyped(queue).catchUp()
     const end = (state: Known["state"]) => Effect.sync(() => void (known.state = state))
     return Effect.matchEffect(relay, {
       onSuccess: () => end("relayed"),
@@ -143,9 +143,9 @@ export class CatchUp implements CatchesUp {
   }
 
   /** Waits for a relay that begins after this call. */
-  #round(engine: object): Effect.Effect<void, StoreError, any> {
-    const rounds = this.#rounds.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
-    this.#rounds.set(engine, rounds)
+  private round(engine: object): Effect.Effect<void, StoreError, any> {
+    const rounds = this.rounds.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
+    this.rounds.set(engine, rounds)
     const needed = rounds.begun + 1
     return rounds.mutex.withPermit(
       Effect.suspend(() => {

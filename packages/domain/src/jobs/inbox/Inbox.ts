@@ -80,19 +80,19 @@ export class Inbox {
   readonly store: StoreKey<any>
   /** The engines in which this handle has relayed a row. */
   readonly usedIn = new WeakSet<object>()
-  readonly #queue: JobIds
-  readonly #typed: Typed | undefined
+  private readonly queue: JobIds
+  private readonly typed: Typed | undefined
 
   constructor(store: StoreKey<any>, queue: JobIds, typed?: Typed) {
     this.name = queue.cells.name
     this.store = store
-    this.#queue = queue
-    this.#typed = typed
+    this.queue = queue
+    this.typed = typed
   }
 
   /** Returns the inbox of any queue in this store. It knows no Schema, so it relays only the rows of `toSql`. */
   untyped(name: string): Inbox {
-    return new Inbox(this.store, { ids: this.#queue.ids, cells: new JobStates(name) })
+    return new Inbox(this.store, { ids: this.queue.ids, cells: new JobStates(name) })
   }
 
   /**
@@ -149,12 +149,12 @@ export class Inbox {
   prepare(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Row>, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const rows = entries.map((entry): Row => ({ ...entry, job: parseRow(entry.cell.value) }))
-      const codec = this.#typed?.codec
-      const schemas = jobsOf(rows).some((job) => this.#isOfOtherSchema(job))
+      const codec = this.typed?.codec
+      const schemas = jobsOf(rows).some((job) => this.isOfOtherSchema(job))
         ? yield* Operation.make(this.store, "inbox.schemas", (tx) => schemasInUse(tx, this.name))
         : undefined
       const withValue = (job: Job): Effect.Effect<Job, string, any> => {
-        const stored = this.#isOfOtherSchema(job) ? schemas!.get(job.schema!) : "own"
+        const stored = this.isOfOtherSchema(job) ? schemas!.get(job.schema!) : "own"
         if (job.encoded !== undefined && stored !== undefined && stored !== "fenced") return Effect.succeed(job)
         if (codec === undefined) return Effect.fail("Only a process with the queue's Schema can read the value")
         return Effect.map(codec.decodeValue(job, stored === "fenced"), (value) => ({ ...job, decoded: { value } }))
@@ -167,8 +167,8 @@ export class Inbox {
     })
   }
 
-  #isOfOtherSchema({ schema }: Job): boolean {
-    return schema !== undefined && schema !== this.#typed?.codec.fingerprint
+  private isOfOtherSchema({ schema }: Job): boolean {
+    return schema !== undefined && schema !== this.typed?.codec.fingerprint
   }
 
   /**
@@ -193,8 +193,8 @@ export class Inbox {
         ? this.relay([{ ...row!, job: Result.fail(error.reason.message) }], listener)
         : Effect.as(listener?.onStuck(error) ?? Effect.void, 0)
     }
-    const write = (tx: TxView) => this.#write(tx, rows, listener)
-    const operation = this.#typed?.base.operation("relay", write) ?? Operation.make(this.store, "inbox.relay", write)
+    const write = (tx: TxView) => this.write(tx, rows, listener)
+    const operation = this.typed?.base.operation("relay", write) ?? Operation.make(this.store, "inbox.relay", write)
     return operation.pipe(
       Effect.catchDefect((defect) => Effect.fail(invalidInput(`The job can't be stored: ${String(defect)}`))),
       Effect.tap((error) => (error === undefined || listener === undefined ? Effect.void : listener.onRefused(error))),
@@ -204,8 +204,8 @@ export class Inbox {
   }
 
   /** The transaction of `relay`. Returns the error of the first row that is refused for the first time. */
-  #write(tx: TxView, rows: ReadonlyArray<Row>, listener: Listener | undefined): string | undefined {
-    const { cells } = this.#queue
+  private write(tx: TxView, rows: ReadonlyArray<Row>, listener: Listener | undefined): string | undefined {
+    const { cells } = this.queue
     this.usedIn.add(tx.store)
     const changed = rows.filter(
       ({ cell, job }) =>
@@ -220,9 +220,9 @@ export class Inbox {
     // Another relay may have been faster.
     const present = changed.filter(({ key }) => tx.get(key) !== undefined)
     const jobs = jobsOf(present)
-    prefetchAdds(this.#queue, tx, jobs)
-    this.#valuesOf(tx, jobs).forEach((value, i) =>
-      addEncoded(this.#queue, tx, value, jobs[i]!, tagOf(jobs[i]!.decoded?.value))
+    prefetchAdds(this.queue, tx, jobs)
+    this.valuesOf(tx, jobs).forEach((value, i) =>
+      addEncoded(this.queue, tx, value, jobs[i]!, tagOf(jobs[i]!.decoded?.value))
     )
     let firstError: string | undefined
     for (const { cell, job, key } of present) {
@@ -239,12 +239,12 @@ export class Inbox {
     return firstError
   }
 
-  #valuesOf(tx: TxView, jobs: ReadonlyArray<Job>): ReadonlyArray<Value> {
-    const values = this.#typed?.base.values
-    const schemas = jobs.some((job) => this.#isOfOtherSchema(job)) ? schemasInUse(tx, this.name) : undefined
+  private valuesOf(tx: TxView, jobs: ReadonlyArray<Job>): ReadonlyArray<Value> {
+    const values = this.typed?.base.values
+    const schemas = jobs.some((job) => this.isOfOtherSchema(job)) ? schemasInUse(tx, this.name) : undefined
     const valueOf = (job: Job): Value => {
-      if (job.decoded !== undefined) return values!.encode(tx, job.decoded.value, this.#queue.cells.jobs)
-      const number = this.#isOfOtherSchema(job) ? schemas!.get(job.schema!) : values!.registerSchema(tx)
+      if (job.decoded !== undefined) return values!.encode(tx, job.decoded.value, this.queue.cells.jobs)
+      const number = this.isOfOtherSchema(job) ? schemas!.get(job.schema!) : values!.registerSchema(tx)
       if (typeof number !== "number") throw invalidInput("The job's Schema went out of use while it was relayed")
       return new Value(withSchemaNumber(job.encoded!, number))
     }

@@ -70,15 +70,15 @@ export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean 
 
 /** The probes of the inbox in one transaction. */
 export class InboxProbe {
-  readonly #byStart = new Map<Key, Probe>()
+  private readonly byStart = new Map<Key, Probe>()
 
   /** Begins a probe, which shares its round trip with the next read. */
   begin(tx: TxView, range: Range): void {
-    if (this.#byStart.has(range.start)) return
+    if (this.byStart.has(range.start)) return
     const { root, transaction } = asAttempt(tx)
     const engine = engineIn(tx)
     const probe: Probe = { attempt: root, ended: Latch.makeUnsafe() }
-    this.#byStart.set(range.start, probe)
+    this.byStart.set(range.start, probe)
     const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
       probe.exit = exit
       return probe.ended.open
@@ -95,16 +95,16 @@ export class InboxProbe {
   /** Forgets the probes of earlier attempts, and those from before a commit that this attempt may have seen. */
   forgetOld(tx: TxView): void {
     const { root } = asAttempt(tx)
-    for (const [start, { attempt, exit }] of this.#byStart) {
+    for (const [start, { attempt, exit }] of this.byStart) {
       const isOlder = exit !== undefined && Exit.isSuccess(exit) && exit.value.version < root.version
-      if (attempt !== root || isOlder) this.#byStart.delete(start)
+      if (attempt !== root || isOlder) this.byStart.delete(start)
     }
   }
 
   /** Whether the probe has found a cell that the user may read. Like a read, it may make the operation run again. */
   finds(tx: TxView, range: Range): boolean {
     this.begin(tx, range)
-    const { ended, exit } = this.#byStart.get(range.start)!
+    const { ended, exit } = this.byStart.get(range.start)!
     const { root, transaction } = asAttempt(tx)
     if (exit === undefined) {
       // Other transactions may queue for a hot key that this transaction holds. Each would wait for the probes of all
@@ -115,7 +115,7 @@ export class InboxProbe {
     if (Exit.isFailure(exit)) {
       const error = Option.getOrElse(Exit.findErrorOption(exit), closedError)
       if (isDenial(error)) return false
-      this.#byStart.delete(range.start)
+      this.byStart.delete(range.start)
       throw error
     }
     // The probe is newer than the snapshot. A relay in between may have turned a row into a job, which neither the

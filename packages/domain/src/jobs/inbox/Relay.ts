@@ -50,21 +50,21 @@ interface Local {
 export class Relay {
   /** Read these now and then, and give the first key that they have to `notice`. */
   readonly lookRanges: ReadonlyArray<Range>
-  readonly #inbox: Inbox
-  readonly #label: string
-  readonly #byEngine = new WeakMap<object, Local>()
+  private readonly inbox: Inbox
+  private readonly label: string
+  private readonly byEngine = new WeakMap<object, Local>()
 
   constructor(inbox: Inbox) {
-    this.#inbox = inbox
-    this.#label = `Job queue ${JSON.stringify(inbox.name)}`
+    this.inbox = inbox
+    this.label = `Job queue ${JSON.stringify(inbox.name)}`
     this.lookRanges = InboxCells.states
       .toReversed()
       .map((state) => ({ ...InboxCells.rangeOf(inbox.name, state), limit: 1 }))
   }
 
-  #with<B>(use: (local: Local, store: StoreShape) => Effect.Effect<B, StoreError, any>) {
-    return Effect.flatMap(this.#inbox.store, (store: StoreShape) => {
-      const local = this.#byEngine.get(store.engine) ?? {
+  private with<B>(use: (local: Local, store: StoreShape) => Effect.Effect<B, StoreError, any>) {
+    return Effect.flatMap(this.inbox.store, (store: StoreShape) => {
+      const local = this.byEngine.get(store.engine) ?? {
         mutex: Semaphore.makeUnsafe(1),
         woken: Latch.makeUnsafe(),
         retryAtMillis: Number.NEGATIVE_INFINITY,
@@ -72,7 +72,7 @@ export class Relay {
         hasRefused: false,
         isBusy: false
       }
-      this.#byEngine.set(store.engine, local)
+      this.byEngine.set(store.engine, local)
       return use(local, store)
     })
   }
@@ -83,9 +83,9 @@ export class Relay {
    */
   notice(found: Key | undefined): Effect.Effect<void, StoreError, any> {
     if (found === undefined) return Effect.void
-    return this.#with((local) =>
+    return this.with((local) =>
       Clock.clockWith((clock) => {
-        const isWaiting = found.startsWith(InboxCells.rangeOf(this.#inbox.name, "waiting").start)
+        const isWaiting = found.startsWith(InboxCells.rangeOf(this.inbox.name, "waiting").start)
         if (isWaiting || monotonicMillis(clock) >= local.retryAtMillis) local.woken.openUnsafe()
         return Effect.void
       })
@@ -94,7 +94,7 @@ export class Relay {
 
   /** Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start. */
   run(expectJobs?: () => void): Effect.Effect<never, StoreError, any> {
-    return this.#with((local, { engine }) => {
+    return this.with((local, { engine }) => {
       const { mutex, woken } = local
       const once = Effect.gen({ self: this }, function* () {
         yield* woken.await
@@ -106,7 +106,7 @@ export class Relay {
       // A store that moves gets another inbox, or none, in a new epoch.
       const watch = Effect.gen({ self: this }, function* () {
         const { inbox } = engine.backend
-        if (inbox !== undefined) yield* inbox.watch(this.#inbox.name, relay)
+        if (inbox !== undefined) yield* inbox.watch(this.inbox.name, relay)
         while (engine.backend.inbox === inbox) yield* engine.awaitEpochAfter(engine.epoch)
         woken.openUnsafe()
       })
@@ -117,7 +117,7 @@ export class Relay {
 
   /** Relays while a take waits, because the queue may have no worker. `take` may call `stop` when it has its job. */
   during<B, E>(take: (stop: () => void) => Effect.Effect<B, E, any>): Effect.Effect<B, E, any> {
-    return Effect.flatMap(this.#inbox.store, ({ engine }: StoreShape) => {
+    return Effect.flatMap(this.inbox.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
       // The relay retries after every error. If an error lasts, the take meets it, too, and reports it.
       const run = engine.outages.retry(this.run(), () => true)
@@ -131,56 +131,56 @@ export class Relay {
 
   /** Relays the first rows, and some refused ones if their time has come. Returns whether more may be left. */
   get step(): Effect.Effect<boolean, StoreError, any> {
-    const step = this.#with((local) => inSmallSteps(maxRows, (limit) => this.#step(local, limit)))
+    const step = this.with((local) => inSmallSteps(maxRows, (limit) => this.stepUpTo(local, limit)))
     return outsideLocks(outsideTransactions(step))
   }
 
-  #step(local: Local, limit: number): Effect.Effect<boolean, StoreError, any> {
+  private stepUpTo(local: Local, limit: number): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const { name } = this.#inbox
+      const { name } = this.inbox
       const nowMillis = monotonicMillis(yield* Clock.Clock)
       const all = InboxCells.rangeOf(name, "refused")
       const isRetry = nowMillis >= local.retryAtMillis
       const ranges = [{ ...InboxCells.rangeOf(name, "waiting"), limit }]
       if (isRetry) ranges.push({ start: local.retryFrom ?? all.start, end: all.end, limit })
-      const [waiting = [], refused = []] = yield* this.#inbox.read(ranges)
+      const [waiting = [], refused = []] = yield* this.inbox.read(ranges)
       local.isBusy = waiting.length > 0
-      const hasCured = (yield* this.#relay(local, refused)) > 0
+      const hasCured = (yield* this.relay(local, refused)) > 0
       if (isRetry) {
         // Many rows that stay refused get one page a minute. While rows are cured, the next page follows at once.
         local.retryFrom = refused.length === limit ? successor(refused.at(-1)!.key) : undefined
         if (local.retryFrom === undefined || !hasCured) local.retryAtMillis = nowMillis + retryMillis
         local.hasRefused = false
       }
-      yield* this.#relay(local, waiting)
+      yield* this.relay(local, waiting)
       return waiting.length === limit || nowMillis >= local.retryAtMillis
     })
   }
 
   /** Returns how many of the rows fit the queue. */
-  #relay(local: Local, entries: ReadonlyArray<Entry>): Effect.Effect<number, StoreError, any> {
+  private relay(local: Local, entries: ReadonlyArray<Entry>): Effect.Effect<number, StoreError, any> {
     if (entries.length === 0) return Effect.succeed(0)
-    return Effect.flatMap(this.#inbox.prepare(entries), (rows) =>
-      this.#inbox.relay(rows, {
+    return Effect.flatMap(this.inbox.prepare(entries), (rows) =>
+      this.inbox.relay(rows, {
         expectJobs: local.expectJobs,
-        onRefused: (error) => this.#warn(local, error),
-        onStuck: (error) => this.#skip(error)
+        onRefused: (error) => this.warn(local, error),
+        onStuck: (error) => this.skip(error)
       })
     )
   }
 
   /** A wrong trigger may add thousands of such rows. So this warns once between two tries of them. */
-  #warn(local: Local, error: string): Effect.Effect<void> {
+  private warn(local: Local, error: string): Effect.Effect<void> {
     if (local.hasRefused) return Effect.void
     local.hasRefused = true
     return Effect.logWarning(
-      `${this.#label} has refused a job that SQL has added. It stays in the inbox, and is tried again. See \`weft inbox list\`. ${error}`
+      `${this.label} has refused a job that SQL has added. It stays in the inbox, and is tried again. See \`weft inbox list\`. ${error}`
     )
   }
 
   /** A row that is stuck must not end the worker. */
-  #skip({ message }: StoreError): Effect.Effect<void> {
-    const warning = `${this.#label} can neither add nor refuse a job that SQL has added. See \`weft inbox list\`. ${message}`
+  private skip({ message }: StoreError): Effect.Effect<void> {
+    const warning = `${this.label} can neither add nor refuse a job that SQL has added. See \`weft inbox list\`. ${message}`
     return Effect.andThen(Effect.logWarning(warning), Effect.sleep(skipBackoff))
   }
 }

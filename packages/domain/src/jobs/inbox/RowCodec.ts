@@ -173,28 +173,28 @@ const readerOf = <A>(schema: Schema.Constraint, up?: (value: any) => A): Reader<
 }
 
 export class RowCodec<A> {
-  readonly #schema: Schema.Constraint
-  readonly #migrations: ReadonlyArray<Migration<any, A>>
-  #madeReaders: ReadonlyArray<Reader<A>> | undefined
+  private readonly schema: Schema.Constraint
+  private readonly migrations: ReadonlyArray<Migration<any, A>>
+  private madeReaders: ReadonlyArray<Reader<A>> | undefined
 
   constructor(schema: Schema.Constraint, migrations: ReadonlyArray<Migration<any, A>> = []) {
-    this.#schema = schema
+    this.schema = schema
     // A `migrationBack` reads the value of a newer release, and may drop some of it. So it is not used for rows, which
     // wait for a worker of that release instead.
-    this.#migrations = migrations.filter(({ isBack }) => isBack !== true)
+    this.migrations = migrations.filter(({ isBack }) => isBack !== true)
   }
 
   /** The first is that of the queue's Schema. */
-  get #readers(): ReadonlyArray<Reader<A>> {
-    return (this.#madeReaders ??= [
-      readerOf<A>(this.#schema),
-      ...this.#migrations.map(({ from, up }) => readerOf(from, up))
+  private get readers(): ReadonlyArray<Reader<A>> {
+    return (this.madeReaders ??= [
+      readerOf<A>(this.schema),
+      ...this.migrations.map(({ from, up }) => readerOf(from, up))
     ])
   }
 
   /** Returns the JSON of a value. Fails with `InvalidInput`. */
   encodeValue(queue: string, value: A): Effect.Effect<string, StoreError, any> {
-    return Effect.mapBoth(Schema.encodeUnknownEffect(JsonCodec.of(this.#schema))(value), {
+    return Effect.mapBoth(Schema.encodeUnknownEffect(JsonCodec.of(this.schema))(value), {
       onSuccess: (json) => JSON.stringify(json),
       onFailure: ({ message }) =>
         invalidInput(
@@ -204,15 +204,15 @@ export class RowCodec<A> {
   }
 
   get fingerprint(): number {
-    return this.#readers[0]!.fingerprint
+    return this.readers[0]!.fingerprint
   }
 
   /** Decodes the JSON of a job. `needsMigration`: it would have another meaning under any Schema but its own. */
   decodeValue({ json, schema }: RelayedJob, needsMigration: boolean): Effect.Effect<A, string, any> {
-    const named = this.#readers.find(({ fingerprint }) => fingerprint === schema)
+    const named = this.readers.find(({ fingerprint }) => fingerprint === schema)
     if (named === undefined && needsMigration)
       return Effect.fail("The value has an earlier Schema, and needs its migration")
-    const [first, ...others] = named === undefined ? this.#readers : [named]
+    const [first, ...others] = named === undefined ? this.readers : [named]
     return Effect.suspend(() => first!.read(json)).pipe(
       Effect.catch((error) => Effect.firstSuccessOf([...others.map((other) => other.read(json)), Effect.fail(error)])),
       Effect.catchDefect((defect) => Effect.fail(messageOf(defect))),

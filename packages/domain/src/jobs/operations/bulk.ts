@@ -84,36 +84,36 @@ const childrenForwards = <J extends { readonly job: StoredJob }>(backwards: Read
 }
 
 class Bulk<A> {
-  readonly #queue: JobQueue<A>
-  readonly #action: BulkAction
-  readonly #search: Search<A>
-  readonly #states: ReadonlyArray<State>
-  readonly #call: number
+  private readonly queue: JobQueue<A>
+  private readonly action: BulkAction
+  private readonly search: Search<A>
+  private readonly states: ReadonlyArray<State>
+  private readonly call: number
 
   constructor(queue: JobQueue<A>, action: BulkAction, search: Search<A>) {
     const { criteria, where } = search
-    this.#queue = queue
-    this.#action = action
-    this.#search = search
-    this.#states = statesOf[action].filter((state) => criteria.state?.includes(state) !== false)
-    this.#call = murmur3(JSON.stringify([queue.cells.name, action, criteria, where === undefined]))
+    this.queue = queue
+    this.action = action
+    this.search = search
+    this.states = statesOf[action].filter((state) => criteria.state?.includes(state) !== false)
+    this.call = murmur3(JSON.stringify([queue.cells.name, action, criteria, where === undefined]))
   }
 
-  #operation<B>(run: (tx: TxView) => B) {
-    return this.#queue.base.operation(`${this.#action}All`, run)
+  private operation<B>(run: (tx: TxView) => B) {
+    return this.queue.base.operation(`${this.action}All`, run)
   }
 
   /** The first step changes nothing. So a client that repeats it after a lost response retries no job twice. */
   begin(): Effect.Effect<Cursor, StoreError, any> {
-    const { cells } = this.#queue
-    const states = this.#action === "retry" ? this.#states : this.#states.slice(0, 1)
+    const { cells } = this.queue
+    const states = this.action === "retry" ? this.states : this.states.slice(0, 1)
     const lasts = states.map((state) => ({ ...rangeOf(cells, state, {}), reverse: true, limit: 1 }))
-    return this.#operation((tx) => {
+    return this.operation((tx) => {
       tx.prefetch([], lasts)
       const ends = lasts.map((range) => tx.range(range)[0]?.key.slice(range.start.length) ?? "")
       const counts = { examined: 0, changed: 0, changedBefore: 0, putOff: 0, unreadable: 0 }
-      const began = { since: startMillis(tx), version: tx.version, ends: this.#action === "retry" ? ends : [] }
-      return { call: this.#call, ...began, list: 0, limit: stretchEntries.first, ...counts }
+      const began = { since: startMillis(tx), version: tx.version, ends: this.action === "retry" ? ends : [] }
+      return { call: this.call, ...began, list: 0, limit: stretchEntries.first, ...counts }
     })
   }
 
@@ -121,17 +121,17 @@ class Bulk<A> {
     const refusal = () => invalidJobInput("The cursor comes from no call with this queue, method and filter")
     return Schema.decodeEffect(CursorText)(text).pipe(
       Effect.mapError(refusal),
-      Effect.filterOrFail(({ call }) => call === this.#call, refusal)
+      Effect.filterOrFail(({ call }) => call === this.call, refusal)
     )
   }
 
   /** Returns what is left of the list that the cursor is in. */
-  #rest({ after, ends, list }: Cursor, state: State) {
-    const { cells } = this.#queue
+  private rest({ after, ends, list }: Cursor, state: State) {
+    const { cells } = this.queue
     const prefix = cells.lists[state]
-    const { end, start } = rangeOf(cells, state, this.#search.criteria)
+    const { end, start } = rangeOf(cells, state, this.search.criteria)
     const lower = (one: Key, other: Key) => (one < other ? one : other)
-    if (this.#action !== "retry")
+    if (this.action !== "retry")
       return { start, end: after === undefined ? end : lower(end, prefix + after), reverse: true }
     return {
       start: after === undefined ? start : successor(prefix + after),
@@ -147,14 +147,14 @@ class Bulk<A> {
    * An own write has no version that could tell this. But within a transaction, only the call itself makes jobs arrive,
    * and its times are not ahead.
    */
-  #isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
-    if (!this.#hasArrived(job, since, Infinity)) return false
+  private isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
+    if (!this.hasArrived(job, since, Infinity)) return false
     if (!tx.hasWritten(key)) return tx.versionOf(key) > version
-    return this.#hasArrived(job, since, Math.max(startMillis(tx), since))
+    return this.hasArrived(job, since, Math.max(startMillis(tx), since))
   }
 
   /** Whether the times of a job say that it has arrived in this period. */
-  #hasArrived({ record }: StoredJob, since: number, until: number): boolean {
+  private hasArrived({ record }: StoredJob, since: number, until: number): boolean {
     const isWithin = (millis: number) => millis > since && millis <= until
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = record
     // `isFreed`: the job may have got a slot of its group in this period, and so the right to start. It may be waiting
@@ -162,21 +162,21 @@ class Bulk<A> {
     const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
     const mayBeFromBlocked = (record.since ?? record.children) !== undefined
     const isNewlyWaiting =
-      isFreed && !this.#states.includes("blocked") && (mayBeFromBlocked || !this.#states.includes("delayed"))
-    const isNewlyDone = isWithin(finished) && !this.#states.includes("active")
+      isFreed && !this.states.includes("blocked") && (mayBeFromBlocked || !this.states.includes("delayed"))
+    const isNewlyDone = isWithin(finished) && !this.states.includes("active")
     return isWithin(added) || retried === since || isWithin(retried) || isNewlyWaiting || isNewlyDone
   }
 
   /** Whether the action would do anything to a job. */
-  #applies({ record: { cancel, schedule } }: StoredJob): boolean {
-    return schedule === undefined && (cancel === undefined || (cancel === "cancelled" && this.#action === "remove"))
+  private applies({ record: { cancel, schedule } }: StoredJob): boolean {
+    return schedule === undefined && (cancel === undefined || (cancel === "cancelled" && this.action === "remove"))
   }
 
   /** Changes up to `max` of the jobs that a stretch has found. `last` is the last key handled, if some are left. */
-  #change(tx: TxView, cursor: Cursor, found: ReadonlyArray<Found>, max: number) {
-    const queue = this.#queue
+  private change(tx: TxView, cursor: Cursor, found: ReadonlyArray<Found>, max: number) {
+    const queue = this.queue
     const { cells } = queue
-    const { criteria, where } = this.#search
+    const { criteria, where } = this.search
     const some = pageOf(found, max < maxTimedJobs ? max : found.length, ({ bytes, job }) =>
       where === undefined ? bytes - (job.record.valueBytes ?? 0) : bytes
     )
@@ -184,21 +184,21 @@ class Bulk<A> {
     tx.prefetch([...keys, ...(where === undefined ? [] : cells.valueKeys(some.map(({ job }) => job)))], [])
     const present = keys.flatMap((key) => {
       const job = foundAt(tx, cells, criteria, key)
-      return job === undefined || !this.#applies(job) || this.#isLate(tx, cursor, key, job) ? [] : [{ key, job }]
+      return job === undefined || !this.applies(job) || this.isLate(tx, cursor, key, job) ? [] : [{ key, job }]
     })
     const jobs = present.map(({ job }) => job)
     const verdicts = testValues(queue, tx, jobs, where)
     const matches = present.filter((_, i) => verdicts[i] === true)
-    const chosen = this.#fitting(tx, matches, max)
+    const chosen = this.fitting(tx, matches, max)
     const last = chosen.length < matches.length ? chosen.at(-1)!.key : keys.at(-1)!
     const handled = chosen.length < matches.length ? present.indexOf(chosen.at(-1)!) : present.length
     const unreadable = jobs.filter((_, i) => i < handled && typeof verdicts[i] !== "boolean")
     const changing = chosen.map(({ job }) => job)
-    const children = new Map(chosen.map(({ job, key }) => [key, this.#childrenToRetry(tx, cursor, job)]))
-    if (this.#action === "retry") cells.prefetchStarts(tx, changing)
+    const children = new Map(chosen.map(({ job, key }) => [key, this.childrenToRetry(tx, cursor, job)]))
+    if (this.action === "retry") cells.prefetchStarts(tx, changing)
     else cells.prefetchEnds(tx, changing)
     let [changed, putOff] = [0, 0]
-    for (const { key } of this.#action === "retry" ? chosen : childrenForwards(chosen)) {
+    for (const { key } of this.action === "retry" ? chosen : childrenForwards(chosen)) {
       // The change of an earlier job may have moved or rewritten this one.
       const job = cells.jobWithKey(tx, key)
       if (job === undefined) continue
@@ -207,30 +207,30 @@ class Bulk<A> {
         continue
       }
       changed++
-      if (this.#action === "remove") noteValueRemoval(queue, tx, job.id)
-      if (this.#action === "retry") cells.restart(tx, job, Math.max(startMillis(tx), cursor.since))
-      else cells.stopAlone(tx, job, this.#action === "cancel" ? "cancelled" : "removed")
+      if (this.action === "remove") noteValueRemoval(queue, tx, job.id)
+      if (this.action === "retry") cells.restart(tx, job, Math.max(startMillis(tx), cursor.since))
+      else cells.stopAlone(tx, job, this.action === "cancel" ? "cancelled" : "removed")
     }
-    if (this.#action === "cancel" && changed > 0) sweepLater(tx, queue.base.store, cells.name)
+    if (this.action === "cancel" && changed > 0) sweepLater(tx, queue.base.store, cells.name)
     return { changed, putOff, unreadable, last: last === found.at(-1)!.key ? undefined : last }
   }
 
   /** Whether this call may retry children of a job, too. A child that has completed does not hold up its parent. */
-  #mayRetryChildren({ record }: StoredJob): boolean {
-    const hasFailed = this.#states.includes("dead") || this.#states.includes("cancelled")
-    return this.#action === "retry" && hasFailed && record.children !== undefined && record.scheduled === undefined
+  private mayRetryChildren({ record }: StoredJob): boolean {
+    const hasFailed = this.states.includes("dead") || this.states.includes("cancelled")
+    return this.action === "retry" && hasFailed && record.children !== undefined && record.scheduled === undefined
   }
 
   /**
    * Returns the keys of the children that this call has yet to retry. A parent often ends before its children, and so comes
    * first in the lists. If it were retried first, it would start without their results.
    */
-  #childrenToRetry(tx: TxView, cursor: Cursor, parent: StoredJob): ReadonlyArray<Key> {
-    if (!this.#mayRetryChildren(parent)) return []
-    const { cells } = this.#queue
-    const { criteria, where } = this.#search
+  private childrenToRetry(tx: TxView, cursor: Cursor, parent: StoredJob): ReadonlyArray<Key> {
+    if (!this.mayRetryChildren(parent)) return []
+    const { cells } = this.queue
+    const { criteria, where } = this.search
     const ref = { queue: cells.name, id: parent.id }
-    const isRetried = (state: string) => state !== "completed" && this.#states.some((each) => each === state)
+    const isRetried = (state: string) => state !== "completed" && this.states.some((each) => each === state)
     const ended = [...Flows.list(tx, ref)].filter(({ child }) => child.queue === cells.name && isRetried(child.state))
     JobCells.prefetchJobs(
       tx,
@@ -243,20 +243,24 @@ class Bulk<A> {
       const isChild = job.record.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
       // The caller's transaction may have ended the child before this call.
       const isMatch =
-        isChild && (tx.hasWritten(key) ? !this.#isLate(tx, cursor, key, job) : tx.versionOf(key) <= cursor.version)
+        isChild && (tx.hasWritten(key) ? !this.isLate(tx, cursor, key, job) : tx.versionOf(key) <= cursor.version)
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
     })
     const jobs = matches.map(({ job }) => job)
-    const verdicts = testValues(this.#queue, tx, jobs, where)
+    const verdicts = testValues(this.queue, tx, jobs, where)
     return matches.filter((_, i) => verdicts[i] === true).map(({ key }) => key)
   }
 
   /** Returns the first jobs, as many as one commit can write. A job that ends also rewrites others, hence the margin. */
-  #fitting<J extends { readonly job: StoredJob }>(tx: TxView, jobs: ReadonlyArray<J>, max: number): ReadonlyArray<J> {
+  private fitting<J extends { readonly job: StoredJob }>(
+    tx: TxView,
+    jobs: ReadonlyArray<J>,
+    max: number
+  ): ReadonlyArray<J> {
     let left = limitsOf(tx).requestBytes / 4
     let parents = 0
     const count = jobs.findIndex(({ job }, i) => {
-      if (this.#mayRetryChildren(job)) parents += Math.ceil(job.record.children! / childrenPerParent)
+      if (this.mayRetryChildren(job)) parents += Math.ceil(job.record.children! / childrenPerParent)
       return i === max || (i > 0 && ((left -= job.value?.size ?? 0) < 0 || parents > maxParentsOfStep))
     })
     return count < 0 ? jobs : jobs.slice(0, count)
@@ -264,17 +268,17 @@ class Bulk<A> {
 
   next(cursor: Cursor): Effect.Effect<Cursor, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const state = this.#states[cursor.list]
+      const state = this.states[cursor.list]
       if (state === undefined) return cursor
-      const { cells } = this.#queue
+      const { cells } = this.queue
       const read = (limit: number) =>
-        this.#operation((tx) => readStretch(tx, cells, this.#search.criteria, { ...this.#rest(cursor, state), limit }))
+        this.operation((tx) => readStretch(tx, cells, this.search.criteria, { ...this.rest(cursor, state), limit }))
       const stretch = yield* inSmallSteps(cursor.limit, read)
-      const found = stretch.found.filter(({ job }) => this.#applies(job))
+      const found = stretch.found.filter(({ job }) => this.applies(job))
       const { changed, last, putOff, unreadable } =
         found.length === 0
           ? { changed: 0, putOff: 0, unreadable: [], last: undefined }
-          : yield* inSmallSteps(maxTimedJobs, (max) => this.#operation((tx) => this.#change(tx, cursor, found, max)))
+          : yield* inSmallSteps(maxTimedJobs, (max) => this.operation((tx) => this.change(tx, cursor, found, max)))
       const after = (last ?? stretch.last)?.slice(cells.lists[state].length)
       const next: Cursor = {
         ...cursor,
@@ -291,7 +295,7 @@ class Bulk<A> {
         unreadable: cursor.unreadable + unreadable.length,
         firstUnreadable: cursor.firstUnreadable ?? unreadable[0]?.id
       }
-      return this.isDone(next) && this.#needsAnotherPass(next)
+      return this.isDone(next) && this.needsAnotherPass(next)
         ? { ...next, list: 0, changedBefore: next.changed, putOff: 0, unreadable: 0, firstUnreadable: undefined }
         : next
     })
@@ -301,12 +305,12 @@ class Bulk<A> {
    * Whether to go through the lists again. A job may have moved to a list that was read already, for example after a
    * failure. Or this pass has left a parent for later, because its children had to be retried first.
    */
-  #needsAnotherPass({ changed, changedBefore, putOff }: Cursor): boolean {
-    return changed > changedBefore && (putOff > 0 || this.#states.filter((state) => !isDone({ state })).length > 1)
+  private needsAnotherPass({ changed, changedBefore, putOff }: Cursor): boolean {
+    return changed > changedBefore && (putOff > 0 || this.states.filter((state) => !isDone({ state })).length > 1)
   }
 
   isDone({ list }: Cursor): boolean {
-    return list >= this.#states.length
+    return list >= this.states.length
   }
 }
 

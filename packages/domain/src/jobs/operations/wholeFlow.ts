@@ -36,23 +36,23 @@ interface Member extends JobRef {
 }
 
 class Flow {
-  readonly #queue: JobQueue<any>
-  readonly #label: string
-  readonly #states = new Map<string, JobStates>()
+  private readonly queue: JobQueue<any>
+  private readonly label: string
+  private readonly states = new Map<string, JobStates>()
 
   constructor(queue: JobQueue<any>, label: string) {
-    this.#queue = queue
-    this.#label = label
+    this.queue = queue
+    this.label = label
   }
 
-  #statesOf({ queue }: JobRef): JobStates {
-    return this.#states.get(queue) ?? this.#states.set(queue, new JobStates(queue)).get(queue)!
+  private statesOf({ queue }: JobRef): JobStates {
+    return this.states.get(queue) ?? this.states.set(queue, new JobStates(queue)).get(queue)!
   }
 
-  #prefetch(tx: TxView, refs: ReadonlyArray<JobRef>): void {
+  private prefetch(tx: TxView, refs: ReadonlyArray<JobRef>): void {
     JobCells.prefetchJobs(
       tx,
-      refs.map((ref) => [this.#statesOf(ref), ref.id])
+      refs.map((ref) => [this.statesOf(ref), ref.id])
     )
   }
 
@@ -60,8 +60,8 @@ class Flow {
    * Returns the job of a member. The id of a child may belong to another job by now, and a user may have forged the
    * parent's cell. So a child counts only if its own record names the parent.
    */
-  #jobOf(tx: TxView, member: Pick<Member, "id" | "links" | "queue">): StoredJob | undefined {
-    const states = this.#statesOf(member)
+  private jobOf(tx: TxView, member: Pick<Member, "id" | "links" | "queue">): StoredJob | undefined {
+    const states = this.statesOf(member)
     const first = states.getJob(tx, member.id)
     if (first === undefined || member.links.length === 0) return first
     const isLinked = ({ record: { parents = [], told = [] } }: StoredJob) =>
@@ -70,12 +70,12 @@ class Flow {
   }
 
   /** Runs a transaction for one batch of the items after the other, and returns what these have returned. */
-  #inBatches<A, B>(items: ReadonlyArray<A>, run: (tx: TxView, batch: ReadonlyArray<A>) => ReadonlyArray<B>) {
+  private inBatches<A, B>(items: ReadonlyArray<A>, run: (tx: TxView, batch: ReadonlyArray<A>) => ReadonlyArray<B>) {
     return Effect.gen({ self: this }, function* () {
       const results: Array<B> = []
       for (let done = 0; done < items.length;) {
         const step = (max: number) =>
-          this.#queue.base.operation(this.#label, (tx) => ({ max, some: run(tx, items.slice(done, done + max)) }))
+          this.queue.base.operation(this.label, (tx) => ({ max, some: run(tx, items.slice(done, done + max)) }))
         const { max, some } = yield* inSmallSteps(maxTimedJobs, step)
         results.push(...some)
         done += max
@@ -88,14 +88,14 @@ class Flow {
    * Returns the children that have neither completed nor gone. The cell of a child that ends during these reads moves
    * to a higher key, so none is missed.
    */
-  #openChildren(parent: Member) {
+  private openChildren(parent: Member) {
     return Effect.gen({ self: this }, function* () {
-      const { end, start: prefix } = keysAfter(this.#statesOf(parent).children + encodePart(parent.id))
+      const { end, start: prefix } = keysAfter(this.statesOf(parent).children + encodePart(parent.id))
       const open = new Map<number, Pick<Member, "id" | "links" | "queue">>()
       for (let start: Key | undefined = prefix; start !== undefined;) {
         const range: Range = { start, end }
         const cells = yield* inSmallSteps(maxTimedJobs, (limit) =>
-          this.#queue.base.operation(this.#label, (tx) => tx.range({ ...range, limit }))
+          this.queue.base.operation(this.label, (tx) => tx.range({ ...range, limit }))
         )
         for (const { key, value } of cells) {
           // The casts are right, because only `flows.ts` writes these cells.
@@ -113,8 +113,8 @@ class Flow {
   /** Returns the jobs of the flow, each after all its parents. A job that has completed needs nothing below it. */
   members(id: string) {
     return Effect.gen({ self: this }, function* () {
-      const queue = this.#queue
-      const job = yield* queue.base.operation(this.#label, (tx) => findJob(queue, tx, id))
+      const queue = this.queue
+      const job = yield* queue.base.operation(this.label, (tx) => findJob(queue, tx, id))
       if (job?.record.schedule !== undefined)
         return yield* invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule, not to a flow`)
       if (job === undefined || job.record.state === "completed") return []
@@ -122,10 +122,10 @@ class Flow {
       const byName = new Map([[encode([root.queue, id, job.record.serial ?? 0]), root]])
       const parents = [root]
       for (const parent of parents) {
-        const children = yield* this.#inBatches(yield* this.#openChildren(parent), (tx, batch) => {
-          this.#prefetch(tx, batch)
+        const children = yield* this.inBatches(yield* this.openChildren(parent), (tx, batch) => {
+          this.prefetch(tx, batch)
           return batch.flatMap((child) => {
-            const record = this.#jobOf(tx, child)?.record
+            const record = this.jobOf(tx, child)?.record
             const isOpen = record !== undefined && record.state !== "completed"
             return isOpen ? [{ ...child, serial: record.serial ?? 0, isParent: record.children !== undefined }] : []
           })
@@ -146,7 +146,7 @@ class Flow {
 
   /** Returns the members that it has changed. */
   retry(members: ReadonlyArray<Member>) {
-    return this.#change(members, "prefetchStarts", (tx, states, job) => {
+    return this.change(members, "prefetchStarts", (tx, states, job) => {
       if (job.record.state !== "dead" && job.record.state !== "cancelled") return false
       states.restart(tx, job, startMillis(tx))
       return true
@@ -155,38 +155,38 @@ class Flow {
 
   /** Returns the members that it has changed. */
   cancel(members: ReadonlyArray<Member>) {
-    return this.#change(members, "prefetchEnds", (tx, states, job, { links }) => {
+    return this.change(members, "prefetchEnds", (tx, states, job, { links }) => {
       if (isDone(job.record) || job.record.cancel !== undefined) return false
-      if (links.length > 0 && this.#isNeeded(tx, states, job)) return false
+      if (links.length > 0 && this.isNeeded(tx, states, job)) return false
       states.stopAlone(tx, job, "cancelled")
-      sweepLater(tx, this.#queue.base.store, states.name)
+      sweepLater(tx, this.queue.base.store, states.name)
       return true
     })
   }
 
   /** Whether a parent still needs a job. Its parents within the flow were cancelled before, unless they are needed, too. */
-  #isNeeded(tx: TxView, { name }: JobStates, { id, record }: StoredJob): boolean {
+  private isNeeded(tx: TxView, { name }: JobStates, { id, record }: StoredJob): boolean {
     return (record.parents ?? []).some((link) => {
       if (!Flows.isPending(tx, link, { queue: name, id })) return false
-      const parent = this.#statesOf(link).getJob(tx, link.id)?.record
+      const parent = this.statesOf(link).getJob(tx, link.id)?.record
       return parent !== undefined && !isDone(parent) && parent.cancel === undefined
     })
   }
 
-  #change(
+  private change(
     members: ReadonlyArray<Member>,
     prefetch: "prefetchEnds" | "prefetchStarts",
     change: (tx: TxView, states: JobStates, job: StoredJob, member: Member) => boolean
   ) {
-    return this.#inBatches(members, (tx, batch) => {
-      this.#prefetch(tx, [...batch, ...batch.flatMap(({ links }) => links)])
+    return this.inBatches(members, (tx, batch) => {
+      this.prefetch(tx, [...batch, ...batch.flatMap(({ links }) => links)])
       for (const ofQueue of Map.groupBy(batch, ({ queue }) => queue).values()) {
-        const jobs = ofQueue.flatMap((member) => this.#jobOf(tx, member) ?? [])
-        this.#statesOf(ofQueue[0]!)[prefetch](tx, jobs)
+        const jobs = ofQueue.flatMap((member) => this.jobOf(tx, member) ?? [])
+        this.statesOf(ofQueue[0]!)[prefetch](tx, jobs)
       }
       return batch.filter((member) => {
-        const job = this.#jobOf(tx, member)
-        return job !== undefined && change(tx, this.#statesOf(member), job, member)
+        const job = this.jobOf(tx, member)
+        return job !== undefined && change(tx, this.statesOf(member), job, member)
       })
     })
   }

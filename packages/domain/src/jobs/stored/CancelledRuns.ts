@@ -24,26 +24,26 @@ const isCancelledRun = (job: StoredJob | undefined): job is StoredJob =>
 
 export class CancelledRuns {
   /** Prefix of the cells of cancelled runs: `(name, null, "cancelled runs", session, run)`. */
-  readonly #runs: Key
+  private readonly runs: Key
   /**
    * Prefix of the wake keys: `(name, null, "cancel", session, wakeKey)`. They use the channel of the session's idle
    * workers, so the process needs no second subscription.
    */
-  readonly #wakeKeys: Key
-  readonly #idleWorkers: IdleWorkers
+  private readonly wakeKeys: Key
+  private readonly idleWorkers: IdleWorkers
 
   constructor(name: string, idleWorkers: IdleWorkers) {
-    this.#runs = encode([name, null, "cancelled runs"])
-    this.#wakeKeys = encode([name, null, "cancel"])
-    this.#idleWorkers = idleWorkers
+    this.runs = encode([name, null, "cancelled runs"])
+    this.wakeKeys = encode([name, null, "cancel"])
+    this.idleWorkers = idleWorkers
   }
 
-  #wakeKeyOf(session: string): Key {
-    return this.#wakeKeys + this.#idleWorkers.endOf(session)
+  private wakeKeyOf(session: string): Key {
+    return this.wakeKeys + this.idleWorkers.endOf(session)
   }
 
-  #keyOf({ id, record }: StoredJob): Key {
-    return this.#runs + encode([record.session!, runName(id, record.started!)])
+  private keyOf({ id, record }: StoredJob): Key {
+    return this.runs + encode([record.session!, runName(id, record.started!)])
   }
 
   /**
@@ -51,10 +51,10 @@ export class CancelledRuns {
    */
   update(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if (isCancelledRun(before)) {
-      if (!isCancelledRun(after)) tx.delete(this.#keyOf(before))
+      if (!isCancelledRun(after)) tx.delete(this.keyOf(before))
     } else if (isCancelledRun(after)) {
-      tx.set(this.#keyOf(after), marker)
-      tx.set(this.#wakeKeyOf(after.record.session!), marker)
+      tx.set(this.keyOf(after), marker)
+      tx.set(this.wakeKeyOf(after.record.session!), marker)
     }
   }
 
@@ -63,14 +63,14 @@ export class CancelledRuns {
    * Before the first cancel, the version is 0.
    */
   next(tx: TxView, session: string, seen: number): Cancellations {
-    const version = tx.versionOf(this.#wakeKeyOf(session))
+    const version = tx.versionOf(this.wakeKeyOf(session))
     if (version === seen) throw retry
-    const start = this.#runs + encodePart(session)
+    const start = this.runs + encodePart(session)
     const cells = tx.range({ start, end: `${start}\xff` })
-    return { version, runs: cells.map(({ key }) => decodePart(key, start.length).part as string) } // as `#keyOf` wrote it
+    return { version, runs: cells.map(({ key }) => decodePart(key, start.length).part as string) } // as `keyOf` wrote it
   }
 
   removeSession(tx: TxView, session: string): void {
-    tx.delete(this.#wakeKeyOf(session))
+    tx.delete(this.wakeKeyOf(session))
   }
 }

@@ -47,24 +47,24 @@ export class GroupCells {
    */
   readonly lapses: Key
   /** `(name, null, "queued", group)`: the length of a group's wait queue. */
-  readonly #lengths: Key
+  private readonly lengths: Key
   /** `(name, null, "outside", group, state, id, serial)`: the unfinished jobs that have not joined their group yet. */
-  readonly #outside: Key
+  private readonly outsidePrefix: Key
   /** A transaction that fills a large group reads all its slots for each job. So each cell is decoded only once. */
-  readonly #decoded = new WeakMap<Value, Slot>()
+  private readonly decoded = new WeakMap<Value, Slot>()
 
   constructor(name: string) {
     const others = encode([name, null])
     this.slots = others + encodePart("slot")
     this.gates = others + encodePart("gate")
     this.lapses = others + encodePart("lapse")
-    this.#lengths = others + encodePart("queued")
-    this.#outside = others + encodePart("outside")
+    this.lengths = others + encodePart("queued")
+    this.outsidePrefix = others + encodePart("outside")
   }
 
   /** The prefixes of the cells that follow from the entries alone. */
   get derivedPrefixes(): ReadonlyArray<Key> {
-    return [this.slots, this.#lengths, this.#outside]
+    return [this.slots, this.lengths, this.outsidePrefix]
   }
 
   gateKey(group: string): Key {
@@ -72,17 +72,17 @@ export class GroupCells {
   }
 
   lengthKey(group: string): Key {
-    return this.#lengths + encodePart(group)
+    return this.lengths + encodePart(group)
   }
 
   outside(group: string, state: "delayed" | "blocked"): Range {
-    return keysAfter(this.#outside + encode([group, state]))
+    return keysAfter(this.outsidePrefix + encode([group, state]))
   }
 
   /** Returns the cell that counts a job of a group, if the job is delayed or blocked, and has not joined that group. */
   outsideKey({ id, record: { group, position, serial = 0, slot, state } }: StoredJob): Key | undefined {
     if ((slot ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
-    return this.#outside + encode([group!.key, state, id, serial])
+    return this.outsidePrefix + encode([group!.key, state, id, serial])
   }
 
   /**
@@ -102,17 +102,17 @@ export class GroupCells {
   }
 
   slotAt({ key, value }: Item): Slot {
-    const known = this.#decoded.get(value)
+    const known = this.decoded.get(value)
     if (known !== undefined) return known
     const group = decodePart(key, this.slots.length)
     // The casts are right, because only `update` writes these cells.
     const slot = decodePart(key, group.next).part as number
-    return this.#decoded.set(value, { ...(jsonOf(value) as Slot), group: group.part as string, slot }).get(value)!
+    return this.decoded.set(value, { ...(jsonOf(value) as Slot), group: group.part as string, slot }).get(value)!
   }
 
   /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
   update(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
-    const [from, to] = [this.#slotKey(before), this.#slotKey(after)]
+    const [from, to] = [this.slotKey(before), this.slotKey(after)]
     if (from !== undefined && from !== to) tx.delete(from)
     if (to !== undefined && (from !== to || JSON.stringify(slotOf(before!)) !== JSON.stringify(slotOf(after!))))
       tx.set(to, jsonValue(slotOf(after!)))
@@ -124,7 +124,7 @@ export class GroupCells {
     if (joined !== undefined) tx.add(this.lengthKey(joined), 1)
   }
 
-  #slotKey(job: StoredJob | undefined): Key | undefined {
+  private slotKey(job: StoredJob | undefined): Key | undefined {
     return job?.record.slot === undefined ? undefined : this.slots + encode([job.record.group!.key, job.record.slot])
   }
 }

@@ -156,12 +156,12 @@ export class JobCells extends JobKeys {
    * in the waiting list that its id ends with, which is then fetched together with the locator.
    */
   getJob(tx: TxView, id: string, mayBeFirst = true): StoredJob | undefined {
-    const first = this.#firstKey(id)
-    if (mayBeFirst && first !== undefined && !this.#hasAdded(tx, first)) this.prefetchId(tx, id, [])
-    const key = this.#find(tx, id, first)
+    const first = this.firstKey(id)
+    if (mayBeFirst && first !== undefined && !this.hasAdded(tx, first)) this.prefetchId(tx, id, [])
+    const key = this.find(tx, id, first)
     if (key === undefined) return undefined
     const isWaiting = key.startsWith(this.lists.waiting)
-    if (key !== first && !this.#hasAdded(tx, key))
+    if (key !== first && !this.hasAdded(tx, key))
       tx.prefetch([key, this.next + encodePart(id)], isWaiting ? [this.runsOf(key)] : [])
     const value = tx.get(key)
     if (value !== undefined) return this.jobAt({ key, value })
@@ -171,7 +171,7 @@ export class JobCells extends JobKeys {
 
   /** Fetches `ranges`, the locator of an id, and the entry at its first position. */
   prefetchId(tx: TxView, id: string, ranges: ReadonlyArray<Range>): void {
-    const first = this.#firstKey(id)
+    const first = this.firstKey(id)
     const locator = this.jobs + encodePart(id)
     if (first === undefined) tx.prefetch([locator], ranges)
     else tx.prefetch([locator, first], [...ranges, this.runsOf(first)])
@@ -183,7 +183,7 @@ export class JobCells extends JobKeys {
   }
 
   nextWithId(tx: TxView, id: string): StoredJob | undefined {
-    const key = this.#located(tx, this.next, id)
+    const key = this.located(tx, this.next, id)
     return key === undefined ? undefined : this.jobWithKey(tx, key)
   }
 
@@ -195,25 +195,25 @@ export class JobCells extends JobKeys {
 
   /** Returns the serial of a job that has a locator and is not active. Its entry stays out of the read set. */
   peekSerial(tx: TxView, id: string): number | undefined {
-    const key = this.#located(tx, this.jobs, id)
+    const key = this.located(tx, this.jobs, id)
     const [entry] = key === undefined ? [] : tx.peek({ start: key, end: successor(key), limit: 1 })
     return entry && (this.jobAt(entry).record.serial ?? 0)
   }
 
   /** Reads the locator of a blocked job, and returns the other keys that `getJob` will read, for a prefetch. */
   keysOfBlocked(tx: TxView, id: string): ReadonlyArray<Key> {
-    const key = this.#located(tx, this.jobs, id)
+    const key = this.located(tx, this.jobs, id)
     return key === undefined ? [] : [key, this.next + encodePart(id)]
   }
 
-  #located(tx: TxView, prefix: Key, id: string): Key | undefined {
+  private located(tx: TxView, prefix: Key, id: string): Key | undefined {
     const locator = tx.get(prefix + encodePart(id))
     // The cast is right, because only `replace` writes locators.
     return locator && this.keyAt(id, jsonOf(locator) as Place)
   }
 
   /** Returns the key of the waiting entry that an id ends with. */
-  #firstKey(id: string): Key | undefined {
+  private firstKey(id: string): Key | undefined {
     const position = firstPosition(id)
     return position && this.keyAt(id, ["waiting", position.priority, position.ready])
   }
@@ -222,13 +222,13 @@ export class JobCells extends JobKeys {
    * Whether this transaction has written the entry with this key. Nothing must be fetched for such an entry. The time in
    * its key may change each time the operation runs, so the operation would fetch again and again.
    */
-  #hasAdded(tx: TxView, key: Key | undefined): boolean {
+  private hasAdded(tx: TxView, key: Key | undefined): boolean {
     return key !== undefined && tx.determines(key) && tx.get(key) !== undefined
   }
 
   /** Returns the only key that a job with this id can have, unless it is active. */
-  #find(tx: TxView, id: string, first: Key | undefined): Key | undefined {
-    return this.#hasAdded(tx, first) ? first : (this.#located(tx, this.jobs, id) ?? first)
+  private find(tx: TxView, id: string, first: Key | undefined): Key | undefined {
+    return this.hasAdded(tx, first) ? first : (this.located(tx, this.jobs, id) ?? first)
   }
 
   /**
@@ -242,8 +242,8 @@ export class JobCells extends JobKeys {
     keys: ReadonlyArray<Key> = []
   ): void {
     const jobs = refs.flatMap(([cells, id]) => {
-      const first = cells.#firstKey(id)
-      return cells.#hasAdded(tx, first) ? [] : [{ cells, id, first }]
+      const first = cells.firstKey(id)
+      return cells.hasAdded(tx, first) ? [] : [{ cells, id, first }]
     })
     tx.prefetch(
       [
@@ -256,15 +256,15 @@ export class JobCells extends JobKeys {
       [...ranges, ...jobs.flatMap(({ cells, first }) => (first === undefined ? [] : [cells.runsOf(first)]))]
     )
     const located = jobs.flatMap(({ cells, id }) => {
-      const key = cells.#located(tx, cells.jobs, id)
-      return key === undefined || cells.#hasAdded(tx, key) ? [] : [{ cells, id, key }]
+      const key = cells.located(tx, cells.jobs, id)
+      return key === undefined || cells.hasAdded(tx, key) ? [] : [{ cells, id, key }]
     })
     tx.prefetch(
       located.flatMap(({ cells, id, key }) => [key, cells.next + encodePart(id)]),
       located.flatMap(({ cells, key }) => (key.startsWith(cells.lists.waiting) ? [cells.runsOf(key)] : []))
     )
     tx.prefetch(
-      located.flatMap(({ cells, id }) => cells.#located(tx, cells.next, id) ?? []),
+      located.flatMap(({ cells, id }) => cells.located(tx, cells.next, id) ?? []),
       []
     )
   }
@@ -272,7 +272,7 @@ export class JobCells extends JobKeys {
   /** Fetches what `nextOf` reads for these jobs, after the keys of their locators were fetched. */
   protected prefetchNext(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
     tx.prefetch(
-      jobs.flatMap(({ id }) => this.#located(tx, this.next, id) ?? []),
+      jobs.flatMap(({ id }) => this.located(tx, this.next, id) ?? []),
       []
     )
   }
@@ -323,26 +323,26 @@ export class JobCells extends JobKeys {
    * as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
    */
   replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
-    const after = this.#storeValue(tx, before, given)
+    const after = this.storeValue(tx, before, given)
     const from = before === undefined ? undefined : this.listKey(before.id, before.record)
     const to = this.listKey(after.id, after.record)
     const { state } = after.record
     if (from !== undefined && from !== to) tx.delete(from)
     tx.set(to, entryOf(after))
     if (before === undefined || !isLocatedAlike(before.record, after.record)) {
-      if (before !== undefined && needsLocator(before)) tx.delete(this.#locatorKey(before))
-      if (needsLocator(after)) tx.set(this.#locatorKey(after), jsonValue(placeOf(after.record)))
+      if (before !== undefined && needsLocator(before)) tx.delete(this.locatorKey(before))
+      if (needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.record)))
     }
     this.failures.trim(tx, after.id, before?.record.logged, after.record.logged)
-    this.#updateIndexes(tx, before, after)
+    this.updateIndexes(tx, before, after)
     if ((before?.record.schedule === undefined) !== (after.record.schedule === undefined)) {
       if (after.record.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
       else tx.set(this.schedules + encodePart(after.id), marker)
     }
     const was = before?.record.state
     if (was !== state && !(was !== undefined && isTaken(was) && isTaken(state))) {
-      if (was !== undefined) this.#adjustCount(tx, was, -1)
-      this.#adjustCount(tx, state, 1)
+      if (was !== undefined) this.adjustCount(tx, was, -1)
+      this.adjustCount(tx, state, 1)
     }
     if (state === "waiting" && from !== to) this.idleWorkers.wakeOne(tx)
     this.cancelledRuns.update(tx, before, after)
@@ -364,14 +364,14 @@ export class JobCells extends JobKeys {
    * (`rebuildDerived.ts`).
    */
   writeDerived(tx: Writes, job: StoredJob): void {
-    if (needsLocator(job)) tx.set(this.#locatorKey(job), jsonValue(placeOf(job.record)))
+    if (needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.record)))
     if (job.record.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
-    this.#updateIndexes(tx, undefined, job)
-    this.#adjustCount(tx, job.record.state, 1)
+    this.updateIndexes(tx, undefined, job)
+    this.adjustCount(tx, job.record.state, 1)
   }
 
   /** Moves a large value that a job is given into a cell of its own. Returns the job as its entry has it. */
-  #storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
+  private storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
     const { id, record, value } = job
     if (value === undefined) return job
     if (before?.record.valueBytes !== undefined) tx.delete(this.valueKey(id, before.record.serial))
@@ -381,20 +381,20 @@ export class JobCells extends JobKeys {
     return { id, value: undefined, record: { ...record, valueBytes: value.size } }
   }
 
-  #locatorKey({ id, record }: StoredJob): Key {
+  private locatorKey({ id, record }: StoredJob): Key {
     return (record.follows === undefined ? this.jobs : this.next) + encodePart(id)
   }
 
-  #updateIndexes(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
+  private updateIndexes(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if ((before?.record.group ?? after?.record.group) !== undefined) this.groups.update(tx, before, after)
-    moveMarker(tx, before && this.#indexKey(before), after && this.#indexKey(after))
+    moveMarker(tx, before && this.indexKey(before), after && this.indexKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
     if (growth !== 0) tx.add(this.failingCounter, growth)
     const aside = moveMarker(tx, before && this.setAsideKey(before), after && this.setAsideKey(after))
     if (aside !== 0) tx.add(this.setAsideCounter, aside)
   }
 
-  #indexKey(job: StoredJob): Key | undefined {
+  private indexKey(job: StoredJob): Key | undefined {
     return mayPass(job.record) ? this.urgentKey(job) : this.groups.outsideKey(job)
   }
 
@@ -402,16 +402,16 @@ export class JobCells extends JobKeys {
   protected erase(tx: TxView, job: StoredJob): void {
     const { id, record } = job
     tx.delete(this.listKey(id, record))
-    if (needsLocator(job)) tx.delete(this.#locatorKey(job))
+    if (needsLocator(job)) tx.delete(this.locatorKey(job))
     if (record.valueBytes !== undefined) tx.delete(this.valueKey(id, record.serial))
-    this.#updateIndexes(tx, job, undefined)
+    this.updateIndexes(tx, job, undefined)
     if (record.schedule !== undefined) tx.delete(this.schedules + encodePart(id))
     this.cancelledRuns.update(tx, job, undefined)
-    this.#adjustCount(tx, record.state, -1)
+    this.adjustCount(tx, record.state, -1)
     this.failures.trim(tx, id, record.logged, undefined)
   }
 
-  #adjustCount(tx: Writes, state: JobRecord["state"], delta: number): void {
+  private adjustCount(tx: Writes, state: JobRecord["state"], delta: number): void {
     if (state !== "used") tx.add(this.counterKey(state), delta)
   }
 
@@ -450,7 +450,7 @@ export class JobCells extends JobKeys {
 
   /** Returns the first jobs of a list whose time is at most `millis`, as many as `listBatch` allows. */
   listUntil(tx: TxView, state: TimedState, millis: number, max: number, start = this.lists[state]): JobPage {
-    return this.listBatch(tx, state, start, this.#endAfter(state, millis), max)
+    return this.listBatch(tx, state, start, this.endAfter(state, millis), max)
   }
 
   /**
@@ -485,7 +485,7 @@ export class JobCells extends JobKeys {
   /** Returns the time of the first job in a list after `millis`. */
   nextTimeAfter(tx: TxView, state: TimedState, millis: number): number | undefined {
     const list = this.lists[state]
-    const next = tx.range({ start: this.#endAfter(state, millis), end: prefixEnd(list), limit: 1 })[0]
+    const next = tx.range({ start: this.endAfter(state, millis), end: prefixEnd(list), limit: 1 })[0]
     return next === undefined ? undefined : this.timeAt(state, next.key)
   }
 
@@ -493,7 +493,7 @@ export class JobCells extends JobKeys {
    * Returns the key after all entries of a list whose time is at most `millis`. Times have fractions that order the
    * jobs of one millisecond, so that key is at the next whole millisecond.
    */
-  #endAfter(state: TimedState, millis: number): Key {
+  private endAfter(state: TimedState, millis: number): Key {
     return this.lists[state] + encodePart(millis + 1)
   }
 

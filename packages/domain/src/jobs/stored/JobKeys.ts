@@ -140,14 +140,14 @@ export class JobKeys {
   readonly schedules: Key
   /** `(name, null, "schedule set", set)`: the declared sets of schedules. */
   readonly scheduleSets: Key
-  readonly #counters: Readonly<Record<List, Key>>
+  private readonly counters: Readonly<Record<List, Key>>
 
   constructor(name: string) {
     this.name = name
     const others = encode([name, null])
     this.entries = encode([name, false])
     this.lists = keysOfLists(this.entries)
-    this.#counters = keysOfLists(others)
+    this.counters = keysOfLists(others)
     this.jobs = encode([name, true])
     this.next = others + encodePart("next")
     this.values = others + encodePart("value")
@@ -169,7 +169,7 @@ export class JobKeys {
    * jobs share one.
    */
   counterKey(state: List): Key {
-    return this.#counters[state === "active" ? "waiting" : state]
+    return this.counters[state === "active" ? "waiting" : state]
   }
 
   /** Returns the key of a job in the index of priorities. Most jobs have the default priority, and don't pay for it. */

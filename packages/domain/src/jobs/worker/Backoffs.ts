@@ -93,11 +93,11 @@ const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Ef
 
 /** The backoffs of one queue. */
 export class Backoffs<A> {
-  readonly #retry: Retry<A>
-  readonly #byJob = new Map<string, Stepped>()
+  private readonly retry: Retry<A>
+  private readonly byJob = new Map<string, Stepped>()
 
   constructor(retry: Retry<A>) {
-    this.#retry = retry
+    this.retry = retry
   }
 
   /**
@@ -110,13 +110,13 @@ export class Backoffs<A> {
   after(failed: Failed<A>): Effect.Effect<number | undefined> {
     return Effect.suspend(() => {
       const { failures, firstFailed, id, run } = failed
-      const last = this.#byJob.get(id)
+      const last = this.byJob.get(id)
       if (last?.run === run && last.failures === failures) return Effect.succeed(last.backoff)
-      this.#byJob.delete(id)
+      this.byJob.delete(id)
       const continues = last?.firstFailed === firstFailed && last.failures < failures && last.backoff !== undefined
-      return Effect.map(advance(this.#retry, failed, continues ? last : undefined), (stepped) => {
-        this.#byJob.set(id, stepped)
-        if (this.#byJob.size > maxRememberedJobs) this.#byJob.delete(this.#byJob.keys().next().value!)
+      return Effect.map(advance(this.retry, failed, continues ? last : undefined), (stepped) => {
+        this.byJob.set(id, stepped)
+        if (this.byJob.size > maxRememberedJobs) this.byJob.delete(this.byJob.keys().next().value!)
         return stepped.backoff
       })
     })

@@ -86,16 +86,16 @@ export class Batches<A, B, Run extends { readonly id: string }> {
    */
   readonly slots: SharedSlots
   readonly limits: Limits
-  readonly #handler: BatchHandler<A, B, Run, unknown, any>
-  readonly #fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
+  private readonly handler: BatchHandler<A, B, Run, unknown, any>
+  private readonly fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
   /** The jobs that wait for a call, in their order. */
-  readonly #gathered = new Set<Member<A, B, Run>>()
-  #calls = 0
+  private readonly gathered = new Set<Member<A, B, Run>>()
+  private calls = 0
   /** Waits until the next call is due. That fiber then runs the call. */
-  #next: Fiber.Fiber<unknown, unknown> | undefined
+  private next: Fiber.Fiber<unknown, unknown> | undefined
   /** Opens when a job is gathered. */
-  readonly #hasGrown = Latch.makeUnsafe()
-  readonly #clock: Clock.Clock
+  private readonly hasGrown = Latch.makeUnsafe()
+  private readonly clock: Clock.Clock
 
   /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
   static readonly make = Effect.fnUntraced(
@@ -125,73 +125,71 @@ export class Batches<A, B, Run extends { readonly id: string }> {
 
   private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
     this.slots = new SharedSlots(limits.size * limits.calls)
-    this.#handler = handler
+    this.handler = handler
     this.limits = limits
-    this.#fork = Effect.runForkWith(context)
-    this.#clock = Context.get(context, Clock.Clock)
+    this.fork = Effect.runForkWith(context)
+    this.clock = Context.get(context, Clock.Clock)
   }
 
   /** Runs a job in the next call, and ends as its outcome says. */
   run(value: A, run: Run, recheck: Recheck, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
     return Effect.flatMap(HolderSessions, (sessions) =>
       Effect.callback<B, unknown>((end) => {
-        const gatheredMillis = monotonicMillis(this.#clock)
+        const gatheredMillis = monotonicMillis(this.clock)
         const dueMillis = gatheredMillis + this.limits.waitMillis
         const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
-        this.#gathered.add(member)
+        this.gathered.add(member)
         this.slots.occupy(1)
-        this.#hasGrown.openUnsafe()
-        this.#plan()
-        return Effect.suspend(() => this.#leave(member))
+        this.hasGrown.openUnsafe()
+        this.plan()
+        return Effect.suspend(() => this.leave(member))
       })
     )
   }
 
-  #leave(member: Member<A, B, Run>): Effect.Effect<void> {
+  private leave(member: Member<A, B, Run>): Effect.Effect<void> {
     const { call } = member
     if (call === undefined) {
-      if (this.#gathered.delete(member)) this.slots.release(1)
-      this.#plan()
+      if (this.gathered.delete(member)) this.slots.release(1)
+      this.plan()
       return Effect.void
     }
     return --call.wanted === 0 ? Fiber.interrupt(call.fiber) : Effect.asVoid(Fiber.await(call.fiber))
   }
 
   /** Starts or ends the wait for the next call, after the gathered jobs or the number of calls have changed. */
-  #plan(): void {
-    const isWanted = this.#gathered.size > 0 && this.#calls < this.limits.calls
-    const before = this.#next
+  private plan(): void {
+    const isWanted = this.gathered.size > 0 && this.calls < this.limits.calls
+    const before = this.next
     if (isWanted === (before !== undefined)) return
-    this.#next = isWanted ? this.#fork(this.#callWhenDue) : undefined
+    this.next = isWanted ? this.fork(this.callWhenDue) : undefined
     before?.interruptUnsafe()
   }
 
-  readonly #callWhenDue: Effect.Effect<unknown, unknown, any> = Effect.gen({ self: this }, function* () {
+  private readonly callWhenDue: Effect.Effect<unknown, unknown, any> = Effect.gen({ self: this }, function* () {
     const { size } = this.limits
     for (;;) {
       // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
       yield* Effect.yieldNow
-      const [members, now] = [[...this.#gathered].slice(0, size), monotonicMillis(this.#clock)]
+      const [members, now] = [[...this.gathered].slice(0, size), monotonicMillis(this.clock)]
       const dueMillis = members.length === size ? now : Math.min(...members.map((each) => each.dueMillis))
       const unrechecked = members.filter(({ recheckedMillis }) => recheckedMillis === undefined)
       const recheckMillis = (unrechecked[0]?.gatheredMillis ?? Number.POSITIVE_INFINITY) + freshMillis
       if (dueMillis <= now) {
-        yield* this.#recheck(
-          members.filter((each) => now - (each.recheckedMillis ?? each.gatheredMillis) > freshMillis)
-        )
-        const admitted = members.filter((each) => this.#gathered.has(each))
-        if (admitted.length > 0) return yield* this.#call(admitted)
-      } else if (recheckMillis <= now) yield* this.#recheck(unrechecked)
+        yield* this.recheck(members.filter((each) => now - (each.recheckedMillis ?? each.gatheredMillis) > freshMillis))
+        const admitted = members.filter((each) => this.gathered.has(each))
+        if (admitted.length > 0) return yield* this.call(admitted)
+      } else if (recheckMillis <= now) yield* this.recheck(unrechecked)
       else {
-        this.#hasGrown.closeUnsafe()
-        yield* Effect.timeoutOption(this.#hasGrown.await, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
+        this.hasGrown.closeUnsafe()
+        yield* Effect.timeoutOption(this.hasGrown.await, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
       }
     }
   })
 
   /** Ends the runs of the jobs that must not start, as a cancel does. */
-  #recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
-    const began = monotonicMillis(this.#clock)
+  private recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
+    const began = monotonicMillis(this.clock)
     const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
       concurrency: "unbounded"
     })
@@ -199,38 +197,38 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       for (const [i, member] of members.entries()) {
         const answer = answers[i]!
         if (Exit.isSuccess(answer) && answer.value !== null) {
-          member.recheckedMillis = monotonicMillis(this.#clock)
+          member.recheckedMillis = monotonicMillis(this.clock)
           member.dueMillis = Math.min(member.dueMillis, began + answer.value)
-        } else if (this.#gathered.delete(member)) {
+        } else if (this.gathered.delete(member)) {
           this.slots.release(1)
           member.end(Exit.isFailure(answer) ? Exit.failCause(answer.cause) : Exit.interrupt())
         }
       }
-      this.#plan()
+      this.plan()
     })
   }
 
-  #call(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
+  private call(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
     const { size } = this.limits
-    const call = { fiber: this.#next!, wanted: members.length }
+    const call = { fiber: this.next!, wanted: members.length }
     for (const member of members) {
-      this.#gathered.delete(member)
+      this.gathered.delete(member)
       member.call = call
     }
-    this.#next = undefined
-    this.#calls++
-    this.#plan()
+    this.next = undefined
+    this.calls++
+    this.plan()
     this.slots.occupy(size - members.length)
     call.fiber.addObserver((exit) => {
-      this.#calls--
+      this.calls--
       // The cast is right, because this fiber ends with the handler's exit.
       const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
       for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
       this.slots.release(size)
-      this.#plan()
+      this.plan()
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
-    const handled = this.#handler(members.map(({ run, value }) => ({ value, run })))
+    const handled = this.handler(members.map(({ run, value }) => ({ value, run })))
     const timed = inTimeSlices(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
     return Effect.provideService(timed, HolderSessions, members[0]!.sessions)
   }

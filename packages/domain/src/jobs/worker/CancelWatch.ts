@@ -38,7 +38,7 @@ interface WatchedRun {
   readonly id: string
   readonly started: number
   readonly fiber: Fiber.Fiber<unknown, unknown>
-  /** The value of `#looks` when the run began. If that has risen since, the run was there when the interval began. */
+  /** The value of `looks` when the run began. If that has risen since, the run was there when the interval began. */
   readonly looks: number
 }
 
@@ -49,79 +49,78 @@ type AnySession = Pick<Session, "isLost">
 
 /** The runs of one queue under one session. */
 class SessionWatch<S extends AnySession> {
-  readonly #session: S
-  readonly #next: Next<S>
+  private readonly session: S
+  private readonly next: Next<S>
   /** The runs that have not ended, the oldest first. */
-  readonly #runs = new Set<WatchedRun>()
-  #cancelled: ReadonlySet<string> = new Set()
-  #seen = 0
-  #looks = 0
-  #isRunning = false
+  private readonly runs = new Set<WatchedRun>()
+  private cancelled: ReadonlySet<string> = new Set()
+  private seen = 0
+  private looks = 0
+  private isRunning = false
 
   constructor(session: S, next: Next<S>) {
-    this.#session = session
-    this.#next = next
+    this.session = session
+    this.next = next
   }
 
   /** Watches a run until its fiber ends. Returns `false` if it is cancelled already. */
   add(id: string, started: number, fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    const run = { id, started, fiber, looks: this.#looks }
-    if (this.#isCancelled(run)) return false
-    this.#runs.add(run)
-    fiber.addObserver(() => this.#runs.delete(run))
-    if (!this.#isRunning) {
-      this.#isRunning = true
+    const run = { id, started, fiber, looks: this.looks }
+    if (this.isCancelled(run)) return false
+    this.runs.add(run)
+    fiber.addObserver(() => this.runs.delete(run))
+    if (!this.isRunning) {
+      this.isRunning = true
       // The cast is right, because the context of a handler has the store.
-      Effect.runForkWith(fiber.context)(this.#whileRuns as Effect.Effect<void>)
+      Effect.runForkWith(fiber.context)(this.whileRuns as Effect.Effect<void>)
     }
     return true
   }
 
-  #isCancelled({ id, started }: WatchedRun): boolean {
-    return this.#cancelled.size > 0 && this.#cancelled.has(runName(id, started))
+  private isCancelled({ id, started }: WatchedRun): boolean {
+    return this.cancelled.size > 0 && this.cancelled.has(runName(id, started))
   }
 
   /** Sleeps for one interval, and returns whether any run has lasted through all of it. */
-  #hasLongRun(): Effect.Effect<boolean> {
-    const look = ++this.#looks
+  private hasLongRun(): Effect.Effect<boolean> {
+    const look = ++this.looks
     return Effect.map(inBackground(Effect.sleep(shortRunMillis)), () => {
-      const [oldest] = this.#runs
-      return oldest !== undefined && oldest.looks < look && !this.#session.isLost()
+      const [oldest] = this.runs
+      return oldest !== undefined && oldest.looks < look && !this.session.isLost()
     })
   }
 
-  readonly #untilAllAreShort: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
+  private readonly untilAllAreShort: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     do {
-      yield* Fiber.awaitAll(Array.from(this.#runs, ({ fiber }) => fiber))
+      yield* Fiber.awaitAll(Array.from(this.runs, ({ fiber }) => fiber))
       yield* inBackground(Effect.sleep(lingerMillis))
-    } while (yield* this.#hasLongRun())
+    } while (yield* this.hasLongRun())
   })
 
-  readonly #whileRuns: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
-    while (this.#runs.size > 0 && !this.#session.isLost()) {
-      if (yield* this.#hasLongRun())
-        yield* Effect.raceFirst(Effect.forever(this.#interruptNext), this.#untilAllAreShort)
+  private readonly whileRuns: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+    while (this.runs.size > 0 && !this.session.isLost()) {
+      if (yield* this.hasLongRun()) yield* Effect.raceFirst(Effect.forever(this.interruptNext), this.untilAllAreShort)
     }
-    this.#isRunning = false
+    this.isRunning = false
   })
 
-  readonly #interruptNext: Effect.Effect<void, never, any> = Effect.suspend(() =>
-    Effect.matchCauseEffect(this.#next(this.#session, this.#seen), {
+  private readonly interruptNext: Effect.Effect<void, never, any> = Effect.suspend(() =>
+    Effect.matchCauseEffect(this.next(this.session, this.seen), {
       // The error is ignored, and the watch tries again. If the store stays unreachable, the session is lost, and that
       // interrupts all its handlers anyway.
       onFailure: () => inBackground(Effect.sleep(backoffMillis)),
       onSuccess: ({ runs, version }) =>
         Effect.sync(() => {
-          this.#seen = version
-          this.#cancelled = new Set(runs)
-          for (const run of this.#runs) if (this.#isCancelled(run)) run.fiber.interruptUnsafe()
+          this.seen = version
+          this.cancelled = new Set(runs)
+          for (const run of this.runs) if (this.isCancelled(run)) run.fiber.interruptUnsafe()
         })
     })
   )
 
   /** Whether the last report of the store names this run. */
   hasCancelled(id: string, started: number): boolean {
-    return this.#cancelled.has(runName(id, started))
+    return this.cancelled.has(runName(id, started))
   }
 }
 
@@ -134,19 +133,19 @@ export interface Cancellable<S> {
 
 /** Watches the runs of one queue. */
 export class CancelWatch<S extends AnySession> {
-  readonly #label: string
-  readonly #next: Next<S>
-  readonly #bySession = new WeakMap<S, SessionWatch<S>>()
+  private readonly label: string
+  private readonly next: Next<S>
+  private readonly bySession = new WeakMap<S, SessionWatch<S>>()
 
   /** `label` is what the queue is called in messages. */
   constructor(label: string, next: Next<S>) {
-    this.#label = label
-    this.#next = next
+    this.label = label
+    this.next = next
   }
 
-  #of(session: S): SessionWatch<S> {
-    let watch = this.#bySession.get(session)
-    if (watch === undefined) this.#bySession.set(session, (watch = new SessionWatch(session, this.#next)))
+  private of(session: S): SessionWatch<S> {
+    let watch = this.bySession.get(session)
+    if (watch === undefined) this.bySession.set(session, (watch = new SessionWatch(session, this.next)))
     return watch
   }
 
@@ -158,7 +157,7 @@ export class CancelWatch<S extends AnySession> {
     { id, session, started }: Cancellable<S>,
     handler: () => Effect.Effect<A, E, R>
   ): Effect.Effect<A, E, R> {
-    return Effect.withFiber((fiber) => (this.#of(session).add(id, started, fiber) ? handler() : Effect.interrupt))
+    return Effect.withFiber((fiber) => (this.of(session).add(id, started, fiber) ? handler() : Effect.interrupt))
   }
 
   /**
@@ -167,10 +166,10 @@ export class CancelWatch<S extends AnySession> {
    */
   runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | JobLost, R> {
     const { id, session, started } = run
-    const message = `${this.#label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
+    const message = `${this.label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
     return Effect.catchCauseIf(
       Effect.raceAllFirst([this.run(run, handler)]),
-      (cause) => Cause.hasInterruptsOnly(cause) && this.#of(session).hasCancelled(id, started),
+      (cause) => Cause.hasInterruptsOnly(cause) && this.of(session).hasCancelled(id, started),
       () => Effect.fail(new JobLost({ id, message }))
     )
   }

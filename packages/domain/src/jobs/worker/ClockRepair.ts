@@ -47,59 +47,59 @@ const corrected = (record: JobRecord, now: number): JobRecord | undefined => {
 
 /** The repairs of one worker. */
 export class ClockRepair {
-  readonly #base: Collection<any>
-  readonly #cells: JobStates
-  #lastMillis = Number.NEGATIVE_INFINITY
+  private readonly base: Collection<any>
+  private readonly cells: JobStates
+  private lastMillis = Number.NEGATIVE_INFINITY
   /** The first delayed job of the last round. The times of a `Cron` are slow to compute, so it is checked once. */
-  #checked: Key | undefined
+  private checked: Key | undefined
   /** Where the pass through the delayed list goes on, and whether it goes to the end. */
-  #pass: { readonly from: Key; readonly isWhole: boolean } | undefined
+  private pass: { readonly from: Key; readonly isWhole: boolean } | undefined
 
   constructor(base: Collection<any>, cells: JobStates) {
-    this.#base = base
-    this.#cells = cells
+    this.base = base
+    this.cells = cells
   }
 
   /** Called in each round of a worker, also while it stands by, because it may be the next scheduler. */
   notice({ firstDelayed }: Seen, now: number): void {
-    const from = this.#cells.lists.delayed
-    if (now < this.#lastMillis - maxSkewMillis) this.#pass = { from, isWhole: true }
-    else if (firstDelayed !== undefined && firstDelayed.key !== this.#checked && this.#isWrong(firstDelayed, now))
-      this.#pass ??= { from, isWhole: false }
-    this.#checked = firstDelayed?.key
-    this.#lastMillis = now
+    const from = this.cells.lists.delayed
+    if (now < this.lastMillis - maxSkewMillis) this.pass = { from, isWhole: true }
+    else if (firstDelayed !== undefined && firstDelayed.key !== this.checked && this.isWrong(firstDelayed, now))
+      this.pass ??= { from, isWhole: false }
+    this.checked = firstDelayed?.key
+    this.lastMillis = now
   }
 
-  #isWrong({ cell: { value }, key }: Entry, now: number): boolean {
-    return corrected(this.#cells.jobAt({ key, value }).record, now) !== undefined
+  private isWrong({ cell: { value }, key }: Entry, now: number): boolean {
+    return corrected(this.cells.jobAt({ key, value }).record, now) !== undefined
   }
 
   /** Corrects the hold, and one page of delayed jobs, as far as needed. Returns whether it has had work. */
   step({ controls }: Seen, now: number): Effect.Effect<boolean, StoreError, any> {
-    const key = controlsKey(this.#base.name)
+    const key = controlsKey(this.base.name)
     const hasWrongHold =
       controls !== undefined && (storedControls(controls.value).writtenMillis ?? 0) > now + maxSkewMillis
     if (hasWrongHold)
       return Effect.as(
-        this.#base.operation("repair", (tx) => writeControls(tx, key, controlsOf(tx, key))),
+        this.base.operation("repair", (tx) => writeControls(tx, key, controlsOf(tx, key))),
         true
       )
-    const pass = this.#pass
+    const pass = this.pass
     if (pass === undefined) return Effect.succeed(false)
     return Effect.gen({ self: this }, function* () {
-      const page = (max: number) => this.#base.operation("repair", (tx) => this.#correctPage(tx, pass.from, max))
+      const page = (max: number) => this.base.operation("repair", (tx) => this.correctPage(tx, pass.from, max))
       const { aheadMillis, next } = yield* inSmallSteps(maxTimedJobs, page)
       const goesOn = next !== undefined && (pass.isWhole || aheadMillis > 0)
-      this.#pass = goesOn ? { ...pass, from: next } : undefined
-      const { engine }: StoreShape = yield* this.#base.store
+      this.pass = goesOn ? { ...pass, from: next } : undefined
+      const { engine }: StoreShape = yield* this.base.store
       futureTimesOf(engine).report(now + aheadMillis, yield* Clock.Clock)
       return true
     })
   }
 
   /** Returns where the next page begins, and the largest correction. */
-  #correctPage(tx: TxView, from: Key, max: number) {
-    const cells = this.#cells
+  private correctPage(tx: TxView, from: Key, max: number) {
+    const cells = this.cells
     const { isMore, jobs } = cells.listBatch(tx, "delayed", from, prefixEnd(cells.lists.delayed), max)
     const last = jobs.at(-1)
     let aheadMillis = 0

@@ -135,73 +135,73 @@ const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
   entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
 
 export class Dispatcher<A, B> {
-  readonly #queue: Dispatched<A, B>
-  readonly #concurrency: number
-  readonly #running: Running
+  private readonly queue: Dispatched<A, B>
+  private readonly concurrency: number
+  private readonly running: Running
   /** The fibers of the runs that are being ended in transactions of their own. */
-  readonly #ending = new Set<Fiber.Fiber<unknown, unknown>>()
-  readonly #changed = Latch.makeUnsafe()
-  #succeeded: Array<Succeeded<A, B>> = []
-  #recalls: ReadonlyArray<Key> = []
-  #state: DispatcherState = "unknown"
+  private readonly ending = new Set<Fiber.Fiber<unknown, unknown>>()
+  private readonly changed = Latch.makeUnsafe()
+  private succeeded: Array<Succeeded<A, B>> = []
+  private recalls: ReadonlyArray<Key> = []
+  private state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
-  #idleKey: Key | undefined
+  private idleKey: Key | undefined
   /** The session of the last take, and that session's cell. The next round assumes this cell instead of reading it. */
-  #known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  private known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
   /**
    * The cell of the queue's controls as the last round saw it, which the next round assumes. `undefined` if there was
    * no such cell, and `"limited"` if the queue was paused or had a limit.
    */
-  #controls: Cell | undefined | "limited"
+  private controls: Cell | undefined | "limited"
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
-  #beganMillis: number | undefined
-  #isStopping = false
-  #willNotify = false
+  private beganMillis: number | undefined
+  private isStopping = false
+  private willNotify = false
   /** The fiber that waits for a wake-up. */
-  #waiter: Fiber.Fiber<unknown, unknown> | undefined
+  private waiter: Fiber.Fiber<unknown, unknown> | undefined
   /**
    * Starts a fiber with the services of the worker. It is no child of a round. So a handler goes on during the grace,
    * after the rounds have been interrupted.
    */
-  readonly #fork: Fork
+  private readonly fork: Fork
   /** The same for the handlers of a session. When that ends, they stop without waiting for their commits. */
-  readonly #forkUnder: (session: Sessions.Session) => Fork
+  private readonly forkUnder: (session: Sessions.Session) => Fork
 
   constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
-    this.#fork = Effect.runForkWith(context)
-    this.#forkUnder = memoize((session: Sessions.Session): Fork =>
+    this.fork = Effect.runForkWith(context)
+    this.forkUnder = memoize((session: Sessions.Session): Fork =>
       Effect.runForkWith(addHolderSession(context, session))
     )
-    this.#queue = queue
-    this.#concurrency = concurrency
-    this.#running = running
+    this.queue = queue
+    this.concurrency = concurrency
+    this.running = running
   }
 
   /** Runs one round, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
-    const { slots } = this.#queue
-    const wanted = this.#state === "idle" ? 0 : Math.min(maxTakenJobs, this.#concurrency - this.#running.size)
-    const free = slots?.reserve(this.#notify, wanted) ?? wanted
+    const { slots } = this.queue
+    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, this.concurrency - this.running.size)
+    const free = slots?.reserve(this.notify, wanted) ?? wanted
     // The worker was woken for a job, but this process has no free slot. Another process may have capacity. So the
     // worker goes to `busy`, whose round passes the wake-up on.
-    if (wanted > 0 && free === 0 && this.#state === "woken") this.#state = "busy"
-    const mustLeave = this.#state === "busy" && this.#idleKey !== undefined
-    if (free === 0 && this.#succeeded.length === 0 && !mustLeave) {
-      if (wanted > 0) slots?.wait(this.#notify)
-      else slots?.leave(this.#notify)
-      this.#changed.closeUnsafe()
-      return this.#changed.await
+    if (wanted > 0 && free === 0 && this.state === "woken") this.state = "busy"
+    const mustLeave = this.state === "busy" && this.idleKey !== undefined
+    if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
+      if (wanted > 0) slots?.wait(this.notify)
+      else slots?.leave(this.notify)
+      this.changed.closeUnsafe()
+      return this.changed.await
     }
-    slots?.leave(this.#notify)
-    const round = Effect.flatMap(Sessions.current(this.#queue.base.store), (session) =>
-      this.#runRound({
+    slots?.leave(this.notify)
+    const round = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
+      this.runRound({
         session,
-        succeeded: this.#succeeded.splice(0, maxTakenJobs),
+        succeeded: this.succeeded.splice(0, maxTakenJobs),
         count: free,
-        joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
-        recalls: this.#recalls.slice(0, free),
-        running: this.#running.size,
-        leaves: this.#state === "idle" ? undefined : this.#idleKey,
+        joinsIdle: free > 0 && (this.state === "unknown" || (this.state === "woken" && free > 1)),
+        recalls: this.recalls.slice(0, free),
+        running: this.running.size,
+        leaves: this.state === "idle" ? undefined : this.idleKey,
         started: undefined,
         isHandedOver: false
       })
@@ -209,33 +209,31 @@ export class Dispatcher<A, B> {
     return slots?.during(free, round) ?? round
   })
 
-  #runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
-    const { base } = this.#queue
+  private runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
+    const { base } = this.queue
     let open = round.succeeded
     const committed = versionedOf(
       base.store,
       "worker.take",
-      base.operation("worker.take", (tx) => this.#write(tx, round))
+      base.operation("worker.take", (tx) => this.write(tx, round))
     )
     const started = Effect.flatMap(committed, ({ taken, value: { allowed, exists, lost } }) => {
       open = []
-      for (const each of lost) this.#endAlone(each.job, Exit.succeed(each.result))
-      if (round.leaves !== undefined) this.#idleKey = undefined
+      for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
+      if (round.leaves !== undefined) this.idleKey = undefined
       if (round.count === 0) return Effect.void
       if (round.recalls.length > 0) {
         const done = round.recalls.slice(0, allowed)
-        this.#recalls = this.#recalls.filter((key) => !done.includes(key))
+        this.recalls = this.recalls.filter((key) => !done.includes(key))
       }
-      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.#awaitLimits(round.session))
-      if (exists !== undefined) return this.#startTaken(round, allowed, exists, taken?.[0])
-      this.#state = "unknown"
+      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(round.session))
+      if (exists !== undefined) return this.startTaken(round, allowed, exists, taken?.[0])
+      this.state = "unknown"
       return Sessions.renew(base.store, round.session)
     })
-    const undone = Effect.onExit(started, (exit) =>
-      Exit.isSuccess(exit) ? Effect.void : this.#undo(round, open, exit)
-    )
+    const undone = Effect.onExit(started, (exit) => (Exit.isSuccess(exit) ? Effect.void : this.undo(round, open, exit)))
     // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
-    // not stop the worker. `#undo` has ended each of these runs in a transaction of its own, where only the bad run
+    // not stop the worker. `undo` has ended each of these runs in a transaction of its own, where only the bad run
     // fails.
     return Effect.catch(undone, (error) =>
       open.length > 0 && !isStoreFailure(error) ? Effect.void : Effect.fail(error)
@@ -243,13 +241,13 @@ export class Dispatcher<A, B> {
   }
 
   /** The transaction of a round: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
-  #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
-    const { cells, complete, limits } = this.#queue
+  private write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
+    const { cells, complete, limits } = this.queue
     const { count, session, succeeded } = round
     const started = (round.started ??= startMillis(tx))
-    const isKnown = this.#known?.session === session
-    if (isKnown && count > 0) assume(tx, session.existsKey, this.#known!.exists)
-    if (count > 0 && this.#controls !== "limited") assume(tx, limits.controls, this.#controls)
+    const isKnown = this.known?.session === session
+    if (isKnown && count > 0) assume(tx, session.existsKey, this.known!.exists)
+    if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
     for (const { job } of succeeded) if (job.entry !== undefined) assume(tx, job.key, job.entry)
     const ofJobs = succeeded.map(({ job }) => job.key)
     tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
@@ -259,20 +257,20 @@ export class Dispatcher<A, B> {
     )
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
-    const allowed = exists === undefined ? 0 : this.#admit(tx, round)
+    const allowed = exists === undefined ? 0 : this.admit(tx, round)
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, round.recalls.slice(0, allowed))
-      if (this.#controls === "limited") this.#recordStarts(tx, allowed, recalled, started)
+      if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started)
       if (!isKnown) addCleanup(tx, session, cells)
-      // This must be the commit's first take, because `#runRound` finds the jobs in `taken[0]`. Waking a worker is a
+      // This must be the commit's first take, because `runRound` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
       cells.take(tx, allowed, session.id, started)
       for (const job of recalled) cells.recall(tx, job)
-      if (round.joinsIdle) cells.idleWorkers.join(tx, this.#idleKeyOf(round))
+      if (round.joinsIdle) cells.idleWorkers.join(tx, this.idleKeyOf(round))
     }
     if (round.leaves !== undefined) {
       cells.idleWorkers.leave(tx, round.leaves)
-      if (exists === undefined || this.#state === "busy") cells.idleWorkers.wakeOne(tx)
+      if (exists === undefined || this.state === "busy") cells.idleWorkers.wakeOne(tx)
     }
     return {
       allowed,
@@ -282,22 +280,22 @@ export class Dispatcher<A, B> {
   }
 
   /** Returns how many jobs a round may take. */
-  #admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
-    const { limits } = this.#queue
+  private admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+    const { limits } = this.queue
     if (!limits.isLimited(tx)) {
       const value = tx.get(limits.controls)
-      this.#controls = value && { value, version: tx.versionOf(limits.controls) }
+      this.controls = value && { value, version: tx.versionOf(limits.controls) }
       return count
     }
-    this.#controls = "limited"
+    this.controls = "limited"
     // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
     // same commit. The store would take these, too, and their starts would not be recorded.
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
   }
 
   /** If the queue has a rate limit, records the starts of the jobs that a round will take. */
-  #recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
-    const { cells, limits } = this.#queue
+  private recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
+    const { cells, limits } = this.queue
     // Jobs that have missed their deadline don't start. If they counted, the jobs behind them would miss theirs, too.
     const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started)
     limits.recordStarts(tx, () => {
@@ -310,24 +308,24 @@ export class Dispatcher<A, B> {
    * Returns the key of the cell by which a round joins the idle workers. The round's first attempt must have set
    * `started`.
    */
-  #idleKeyOf({ running, session, started }: Round<A, B>): Key {
-    return this.#queue.cells.idleWorkers.keyOf(running, (this.#beganMillis ??= started!), started!, session.id)
+  private idleKeyOf({ running, session, started }: Round<A, B>): Key {
+    return this.queue.cells.idleWorkers.keyOf(running, (this.beganMillis ??= started!), started!, session.id)
   }
 
   /**
    * Starts the handlers of the jobs that a round has taken, and sets the next state. `taken` is `undefined` if the
    * reply did not list the jobs, as after a lost reply. They are then looked up in the active list.
    */
-  #startTaken(
+  private startTaken(
     round: Round<A, B>,
     count: number,
     exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
-    const { base, cells, handlers, open } = this.#queue
+    const { base, cells, handlers, open } = this.queue
     const { joinsIdle, session, started } = round
-    this.#known = { session, exists }
-    if (joinsIdle) this.#idleKey = this.#idleKeyOf(round)
+    this.known = { session, exists }
+    if (joinsIdle) this.idleKey = this.idleKeyOf(round)
     let entries: ReadonlyArray<Item | Entry> = []
     const together = base.operation("worker.open", (tx) => {
       entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
@@ -343,66 +341,63 @@ export class Dispatcher<A, B> {
     const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
       round.isHandedOver = true
-      this.#state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
+      this.state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
         if ("unreadable" in job) unreadable = job
-        else this.#start(job)
+        else this.start(job)
       }
-      if (this.#state === "idle") this.#awaitWakeUp(session, this.#idleKey!)
-      this.recall(this.#recalls)
+      if (this.state === "idle") this.awaitWakeUp(session, this.idleKey!)
+      this.recall(this.recalls)
       return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
     })
   }
 
-  #start(job: ActiveJob<A>): void {
-    const fiber = this.#forkUnder(job.session)(Effect.suspend(() => this.#queue.handler(job))) as Fiber.Fiber<
-      B,
-      unknown
-    >
-    this.#running.add(fiber)
+  private start(job: ActiveJob<A>): void {
+    const fiber = this.forkUnder(job.session)(Effect.suspend(() => this.queue.handler(job))) as Fiber.Fiber<B, unknown>
+    this.running.add(fiber)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver((exit) => {
       unsubscribe()
-      this.#running.delete(fiber)
+      this.running.delete(fiber)
       // A success is normally completed by the next round. But while the queue has a limit, rounds can conflict, and
       // would delay the completion. So it gets its own transaction then, as does every failure.
-      if (Exit.isSuccess(exit) && !this.#isStopping && this.#controls !== "limited")
-        this.#succeeded.push({ job, result: exit.value })
+      if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
+        this.succeeded.push({ job, result: exit.value })
       else {
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-        const isByItself = isInterrupted && !this.#running.stopping.isOpen() && !job.session.isLost()
-        this.#endAlone(job, isByItself ? interruptedByItself : exit)
+        const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
+        this.endAlone(job, isByItself ? interruptedByItself : exit)
       }
       // The next round is triggered in a microtask, so that all handlers that end together share it.
-      if (!this.#willNotify) queueMicrotask(this.#notify)
-      this.#willNotify = true
+      if (!this.willNotify) queueMicrotask(this.notify)
+      this.willNotify = true
     })
-    // The worker may have stopped while this handler's fiber started. The fiber was not in `#running` yet, and has
+    // The worker may have stopped while this handler's fiber started. The fiber was not in `running` yet, and has
     // missed the interruption.
-    if (this.#running.isGraceOver) fiber.interruptUnsafe()
+    if (this.running.isGraceOver) fiber.interruptUnsafe()
   }
 
-  readonly #notify = (): void => {
-    this.#willNotify = false
-    this.#changed.openUnsafe()
+  private readonly notify = (): void => {
+    this.willNotify = false
+    this.changed.openUnsafe()
   }
 
-  #endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
-    const fiber = this.#fork(this.#queue.handlers.end(job, exit, this.#queue.end))
-    this.#ending.add(fiber)
-    fiber.addObserver(() => this.#ending.delete(fiber))
+  private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
+    const fiber = this.fork(this.queue.handlers.end(job, exit, this.queue.end))
+    this.ending.add(fiber)
+    fiber.addObserver(() => this.ending.delete(fiber))
   }
 
-  #awaitWakeUp(session: Sessions.Session, key: Key): void {
+  private awaitWakeUp(session: Sessions.Session, key: Key): void {
     let hasWaited = false
-    const woken = this.#queue.base.operation("worker.idle", (tx) => {
+    const woken = this.queue.base.operation("worker.idle", (tx) => {
       // The only change of this cell is its deletion, so a second read after the wait would only delay the job.
       if (!hasWaited && tx.get(key) !== undefined) throw retry
     })
     // An operation may run several times before it waits. So the engine says when the wait begins.
     const onWait = () => void (hasWaited = true)
-    this.#idleUntil(session, Effect.provideService(woken, OnWait, onWait))
+    this.idleUntil(session, Effect.provideService(woken, OnWait, onWait))
   }
 
   /**
@@ -410,34 +405,34 @@ export class Dispatcher<A, B> {
    * which saves two round trips. If it comes too early, it finds nothing, and the worker is idle again.
    */
   readonly expectJobs = (): void => {
-    if (this.#state === "idle" && this.#controls !== "limited") this.#waiter?.interruptUnsafe()
+    if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
   }
 
   /** Has the next rounds take these jobs, which were set aside. */
   readonly recall = (keys: ReadonlyArray<Key>): void => {
-    this.#recalls = keys
-    if (keys.length > 0 && this.#state === "idle") this.#waiter?.interruptUnsafe()
+    this.recalls = keys
+    if (keys.length > 0 && this.state === "idle") this.waiter?.interruptUnsafe()
   }
 
-  #awaitLimits(session: Sessions.Session): void {
-    const { base, limits } = this.#queue
+  private awaitLimits(session: Sessions.Session): void {
+    const { base, limits } = this.queue
     const allowed = base.operation("worker.limited", (tx) => {
       if (limits.countStartable(tx, 1) === 0) throw retry
     })
-    this.#state = "idle"
-    this.#idleUntil(session, allowed)
+    this.state = "idle"
+    this.idleUntil(session, allowed)
   }
 
-  #idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
+  private idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
     // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next round
     // reports it.
-    const ended = Effect.catch(despiteOutages(this.#queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
-    const fiber = (this.#waiter = this.#fork(ended))
+    const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
+    const fiber = (this.waiter = this.fork(ended))
     const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver(() => {
       unsubscribe()
-      this.#state = "woken"
-      this.#notify()
+      this.state = "woken"
+      this.notify()
     })
   }
 
@@ -445,24 +440,24 @@ export class Dispatcher<A, B> {
    * Cleans up after a round that has failed or was interrupted. Its commit may or may not have taken effect. So this
    * requeues the jobs that the round may have taken, and completes the jobs in `open` one by one.
    */
-  #undo(
+  private undo(
     round: Round<A, B>,
     open: ReadonlyArray<Succeeded<A, B>>,
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<void, never, any> {
-    const { base, cells } = this.#queue
+    const { base, cells } = this.queue
     const { count, isHandedOver, session, started } = round
     for (const { job, result } of open) {
       // The round may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
       job.isCompleted = true
-      this.#endAlone(job, Exit.succeed(result))
+      this.endAlone(job, Exit.succeed(result))
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
     // The worker may have a cell among the idle workers from this round or from an earlier round. Both are removed
     // below.
-    const keys = [this.#idleKeyOf(round), this.#idleKey ?? []].flat()
-    this.#idleKey = undefined
-    this.#state = "unknown"
+    const keys = [this.idleKeyOf(round), this.idleKey ?? []].flat()
+    this.idleKey = undefined
+    this.state = "unknown"
     const requeueSome = (max: number) =>
       base.operation("worker.cancel", (tx) => {
         const entries = cells.activeEntries(tx, runSuffix(session.id, started))
@@ -486,19 +481,19 @@ export class Dispatcher<A, B> {
    * their ends are recorded.
    */
   readonly stop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
-    const { base, cells } = this.#queue
-    this.#isStopping = true
-    this.#waiter?.interruptUnsafe()
-    for (const { job, result } of this.#succeeded.splice(0)) this.#endAlone(job, Exit.succeed(result))
-    const key = this.#idleKey
+    const { base, cells } = this.queue
+    this.isStopping = true
+    this.waiter?.interruptUnsafe()
+    for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
+    const key = this.idleKey
     // A worker that a limit holds back has used up its wake-up, so it must pass one on, too.
-    if (key !== undefined || this.#controls === "limited") {
+    if (key !== undefined || this.controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
         if (key !== undefined) cells.idleWorkers.leave(tx, key)
         cells.idleWorkers.wakeOne(tx)
       })
       yield* releaseInBackground(base.store, leave)
     }
-    while (this.#running.size + this.#ending.size > 0) yield* Fiber.awaitAll([...this.#running, ...this.#ending])
+    while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running, ...this.ending])
   })
 }

@@ -37,24 +37,24 @@ export interface TakeSettings {
 
 export class JobTaker<A> {
   readonly setAside: SetAsideJobs
-  readonly #queue: JobQueue<A>
-  readonly #limits: JobLimits
-  readonly #settings: TakeSettings
+  private readonly queue: JobQueue<A>
+  private readonly limits: JobLimits
+  private readonly settings: TakeSettings
 
   constructor(queue: JobQueue<A>, limits: JobLimits, settings: TakeSettings) {
-    this.#queue = queue
-    this.#limits = limits
-    this.#settings = settings
-    this.setAside = new SetAsideJobs(queue, (tx, job) => Result.isSuccess(this.#valueToRun(tx, job)))
+    this.queue = queue
+    this.limits = limits
+    this.settings = settings
+    this.setAside = new SetAsideJobs(queue, (tx, job) => Result.isSuccess(this.valueToRun(tx, job)))
   }
 
   /** Makes up to `count` jobs active, or lets the transaction wait for one. */
   take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
-    const { cells } = this.#queue
+    const { cells } = this.queue
     const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), session.id)
-    const { moved, jobs } = this.#queue.catchUp.before(tx, () => {
+    const { moved, jobs } = this.queue.catchUp.before(tx, () => {
       const made = cells.makeDueJobsReady(tx)
-      const limit = this.#limits.countStartable(tx, count)
+      const limit = this.limits.countStartable(tx, count)
       const recalled = cells.stillSetAside(tx, keys.slice(0, limit))
       for (const job of recalled) cells.recall(tx, job)
       return { moved: made.count + recalled.length, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
@@ -67,7 +67,7 @@ export class JobTaker<A> {
       if (next !== undefined) tx.wakeAt(next)
       waitInQueue(tx, cells)
     }
-    if (jobs.length > 0) sweepLater(tx, this.#queue.base.store, cells.name)
+    if (jobs.length > 0) sweepLater(tx, this.queue.base.store, cells.name)
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
     if (late.length > 0) {
       cells.endLate(tx, firstToDie(tx, late))
@@ -80,14 +80,14 @@ export class JobTaker<A> {
     tx.prefetch(cells.valueKeys(jobs), [])
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
     // are decoded before any job is made active.
-    const values = this.#queue.base.values.convertAll(jobs, (job) => this.#valueToRun(tx, job))
-    this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
+    const values = this.queue.base.values.convertAll(jobs, (job) => this.valueToRun(tx, job))
+    this.limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
       const read = values[i]!
-      if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
+      if (read._tag === "Failure") return this.leaveUnreadable(tx, job, read.failure)
       const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
       cells.move(tx, job, record)
-      return this.#activeJob(tx, { ...job, record }, read.success, session, undefined)
+      return this.activeJob(tx, { ...job, record }, read.success, session, undefined)
     })
   }
 
@@ -96,7 +96,7 @@ export class JobTaker<A> {
    * were removed since, or have missed their deadline. A job that this process can't decode is set aside for another process.
    */
   open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
-    const { cells } = this.#queue
+    const { cells } = this.queue
     const taken = entries.map((entry) => {
       const [key, cell] = [entry.key, "cell" in entry ? entry.cell : undefined]
       const job = cells.jobAt("cell" in entry ? { key, value: entry.cell.value } : entry)
@@ -111,7 +111,7 @@ export class JobTaker<A> {
       const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
       return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
     })
-    const values = this.#queue.base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
+    const values = this.queue.base.values.convertAll(found, ({ job }) => this.valueToRun(tx, job))
     // No rate limit has counted a job that was late at its take. So that job must not start if the clock has gone back.
     const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
     const late = found.map(({ job }) => job).filter(isLate)
@@ -119,37 +119,37 @@ export class JobTaker<A> {
     const opened = found.map(({ cell, job, key }, i) => {
       if (late.includes(job)) return undefined
       const read = values[i]!
-      if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
+      if (read._tag === "Success") return this.activeJob(tx, job, read.success, session, cell, key)
       const stored = cells.jobWithKey(tx, key)
-      return stored && this.#leaveUnreadable(tx, stored, read.failure)
+      return stored && this.leaveUnreadable(tx, stored, read.failure)
     })
     return opened.filter((each) => each !== undefined)
   }
 
   /** Returns the job whose entry in the active list has this key, or `undefined` if that run has ended. */
   heldAt(tx: TxView, key: Key, session: Sessions.Session): ActiveJob<A> | undefined {
-    const stored = this.#queue.cells.jobWithKey(tx, key)
+    const stored = this.queue.cells.jobWithKey(tx, key)
     if (stored === undefined) return undefined
-    return this.#activeJob(tx, stored, Result.getOrThrow(decodeValue(this.#queue, tx, stored)), session, undefined)
+    return this.activeJob(tx, stored, Result.getOrThrow(decodeValue(this.queue, tx, stored)), session, undefined)
   }
 
-  #valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
-    const error = unreadableCheckpoint(tx, this.#settings.checkpoint, job)
-    return error === undefined ? decodeValue(this.#queue, tx, job) : Result.fail(error)
+  private valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
+    const error = unreadableCheckpoint(tx, this.settings.checkpoint, job)
+    return error === undefined ? decodeValue(this.queue, tx, job) : Result.fail(error)
   }
 
-  #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
-    this.#queue.cells.delayUnreadable(tx, job)
+  private leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
+    this.queue.cells.delayUnreadable(tx, job)
     return { unreadable: labelOf(job.id), why: error.message }
   }
 
-  #activeJob(
+  private activeJob(
     tx: TxView,
     { id, record }: StoredJob,
     value: A,
     session: Sessions.Session,
     entry: Cell | undefined,
-    key = this.#queue.cells.listKey(id, record)
+    key = this.queue.cells.listKey(id, record)
   ): ActiveJob<A> {
     return {
       id,
@@ -157,7 +157,7 @@ export class JobTaker<A> {
       session,
       sinceMillis: tx.nowMillis(),
       started: record.started!,
-      timeoutMillis: record.timeout ?? this.#settings.timeoutMillis,
+      timeoutMillis: record.timeout ?? this.settings.timeoutMillis,
       value,
       record,
       key,

@@ -89,17 +89,17 @@ export interface MaintenanceSettings<A = any> {
 }
 
 export class Maintenance {
-  readonly #base: Collection<any>
-  readonly #cells: JobStates
-  readonly #relay: Relay
-  readonly #setAside: SetAsideJobs
-  readonly #onDead: OnDead<any> | undefined
+  private readonly base: Collection<any>
+  private readonly cells: JobStates
+  private readonly relay: Relay
+  private readonly setAside: SetAsideJobs
+  private readonly onDead: OnDead<any> | undefined
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
-  readonly #kept: ReadonlyArray<Kept>
-  readonly #keepCounts: KeepCounts
+  private readonly kept: ReadonlyArray<Kept>
+  private readonly keepCounts: KeepCounts
   /** For each engine, when `runAtTimes` last did the scheduler's work. */
-  readonly #ranMillis = new WeakMap<object, number>()
-  #warnedMillis = Number.NEGATIVE_INFINITY
+  private readonly ranMillis = new WeakMap<object, number>()
+  private warnedMillis = Number.NEGATIVE_INFINITY
 
   constructor(
     base: Collection<any>,
@@ -108,13 +108,13 @@ export class Maintenance {
     setAside: SetAsideJobs,
     { keepCounts, keepMillis, onDead }: MaintenanceSettings
   ) {
-    this.#base = base
-    this.#cells = cells
-    this.#relay = relay
-    this.#setAside = setAside
-    this.#onDead = onDead
-    this.#keepCounts = keepCounts
-    this.#kept = [
+    this.base = base
+    this.cells = cells
+    this.relay = relay
+    this.setAside = setAside
+    this.onDead = onDead
+    this.keepCounts = keepCounts
+    this.kept = [
       ["completed", keepMillis.completed],
       ["dead", keepMillis.dead],
       ["cancelled", keepMillis.cancelled],
@@ -126,36 +126,36 @@ export class Maintenance {
    * Makes sure that old jobs are removed even if no process uses the queue any more. It sets a reminder, and stores how
    * long jobs are kept. So the options of the newest worker count.
    */
-  #remind(tx: TxView): void {
-    const { name, store } = this.#base
+  private remind(tx: TxView): void {
+    const { name, store } = this.base
     sweepLater(tx, store, name)
-    storeRetention(tx, name, this.#kept)
+    storeRetention(tx, name, this.kept)
   }
 
   /**
    * Makes due jobs ready and removes old jobs. Runs `first` before that, in the same transaction. If all this is too
    * large for one commit, uses a transaction for each step. Returns whether more may be due.
    */
-  #doDue(first?: (tx: TxView) => void): Effect.Effect<boolean, StoreError, any> {
+  private doDue(first?: (tx: TxView) => void): Effect.Effect<boolean, StoreError, any> {
     const start = (tx: TxView, max: number) => {
       first?.(tx)
-      return this.#cells.makeDueJobsReady(tx, max).isMore
+      return this.cells.makeDueJobsReady(tx, max).isMore
     }
-    const removals = this.#kept.map((kept) => (tx: TxView, max: number) => removeOld(tx, this.#cells, kept, max))
-    const together = this.#base.operation("keep", (tx) =>
+    const removals = this.kept.map((kept) => (tx: TxView, max: number) => removeOld(tx, this.cells, kept, max))
+    const together = this.base.operation("keep", (tx) =>
       [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
     )
     const alone = (step: typeof start) =>
-      inSmallSteps(maxTimedJobs, (max) => this.#base.operation("keep", (tx) => step(tx, max)))
+      inSmallSteps(maxTimedJobs, (max) => this.base.operation("keep", (tx) => step(tx, max)))
     const all = Effect.catchIf(together, isTooLarge, () =>
-      Effect.map(Effect.all([alone(start), ...removals.map((step) => this.#orWarn(alone(step)))]), (each) =>
+      Effect.map(Effect.all([alone(start), ...removals.map((step) => this.orWarn(alone(step)))]), (each) =>
         each.includes(true)
       )
     )
     // A schedule copies its value into a new job, which a full store may refuse. The due jobs behind that schedule must
     // still start, because they make room.
-    const withoutSchedules = this.#base.operation("keep", (tx) => {
-      const { count } = this.#cells.makeDueJobsReady(tx, maxTimedJobs, true)
+    const withoutSchedules = this.base.operation("keep", (tx) => {
+      const { count } = this.cells.makeDueJobsReady(tx, maxTimedJobs, true)
       if (count > 0) first?.(tx)
       return count
     })
@@ -170,18 +170,18 @@ export class Maintenance {
    * Removes the oldest jobs beyond `maxCompleted`, `maxDead` and `maxCancelled`. Returns whether more are left to
    * remove.
    */
-  #removeExcess(): Effect.Effect<boolean, StoreError, any> {
-    const each = (limit: KeepCounts[number]) => this.#orWarn(removeExcess(this.#base, this.#cells, limit))
-    return Effect.map(Effect.forEach(this.#keepCounts, each), (all) => all.includes(true))
+  private removeExcess(): Effect.Effect<boolean, StoreError, any> {
+    const each = (limit: KeepCounts[number]) => this.orWarn(removeExcess(this.base, this.cells, limit))
+    return Effect.map(Effect.forEach(this.keepCounts, each), (all) => all.includes(true))
   }
 
   /**
    * Removes what has *lapsed* in groups: holds that are over, and starts that no rate limit counts any more. Returns
    * whether more are left to remove.
    */
-  #removeLapsed(): Effect.Effect<boolean, StoreError, any> {
+  private removeLapsed(): Effect.Effect<boolean, StoreError, any> {
     return inSmallSteps(maxTimedJobs, (max) =>
-      this.#base.operation("keep", (tx) => Gates.removeLapsed(tx, this.#cells, max))
+      this.base.operation("keep", (tx) => Gates.removeLapsed(tx, this.cells, max))
     )
   }
 
@@ -189,21 +189,21 @@ export class Maintenance {
    * Runs a removal of old jobs. Removing a job rewrites its parents, so even one job can be too large for a commit.
    * That must not stop the worker, so this logs a warning instead of failing.
    */
-  #orWarn(removal: Effect.Effect<boolean, StoreError, any>): Effect.Effect<boolean, StoreError, any> {
+  private orWarn(removal: Effect.Effect<boolean, StoreError, any>): Effect.Effect<boolean, StoreError, any> {
     return Effect.catchIf(removal, isTooLarge, (error) =>
       Clock.clockWith((clock) => {
         const now = monotonicMillis(clock)
-        if (now - this.#warnedMillis < warningIntervalMillis) return Effect.succeed(false)
-        this.#warnedMillis = now
-        const message = `Job queue ${JSON.stringify(this.#base.name)} cannot remove the oldest job that is done, so newer ones stay, too. Its parents may be too large for one commit. Then remove some of them. ${error.message}`
+        if (now - this.warnedMillis < warningIntervalMillis) return Effect.succeed(false)
+        this.warnedMillis = now
+        const message = `Job queue ${JSON.stringify(this.base.name)} cannot remove the oldest job that is done, so newer ones stay, too. Its parents may be too large for one commit. Then remove some of them. ${error.message}`
         return Effect.as(Effect.logWarning(message), false)
       })
     )
   }
 
   /** Tells a worker of the jobs that were set aside, and that it can read. Returns whether the search must go on. */
-  #findSetAside(taker: Taker, session: string): Effect.Effect<boolean, StoreError, any> {
-    const find = (limit: number) => this.#base.operation("keep", (tx) => this.#setAside.find(tx, limit, session))
+  private findSetAside(taker: Taker, session: string): Effect.Effect<boolean, StoreError, any> {
+    const find = (limit: number) => this.base.operation("keep", (tx) => this.setAside.find(tx, limit, session))
     return Effect.map(inSmallSteps(maxSearchedJobs, find), ({ isMore, keys }) => {
       taker.recall(keys)
       return isMore
@@ -214,35 +214,35 @@ export class Maintenance {
    * Returns the time at which the scheduler has work next. Removals of old jobs count no earlier than `removalMillis`,
    * so that several are done together.
    */
-  #nextDue(tx: TxView, removalMillis: number): number {
-    let next = this.#cells.nextTimeAfter(tx, "delayed", -1) ?? Number.POSITIVE_INFINITY
-    for (const [state, keepMillis] of this.#kept) {
-      const first = keepMillis < Number.POSITIVE_INFINITY ? this.#cells.nextTimeAfter(tx, state, -1) : undefined
+  private nextDue(tx: TxView, removalMillis: number): number {
+    let next = this.cells.nextTimeAfter(tx, "delayed", -1) ?? Number.POSITIVE_INFINITY
+    for (const [state, keepMillis] of this.kept) {
+      const first = keepMillis < Number.POSITIVE_INFINITY ? this.cells.nextTimeAfter(tx, state, -1) : undefined
       if (first !== undefined) next = Math.min(next, Math.max(first + keepMillis, removalMillis))
     }
     return next
   }
 
-  #isScheduler(tx: TxView, name: WorkerName | undefined): boolean {
-    return isSame(this.#cells.schedulerOf(tx), name)
+  private isScheduler(tx: TxView, name: WorkerName | undefined): boolean {
+    return isSame(this.cells.schedulerOf(tx), name)
   }
 
   /**
    * Reads the scheduler's cell and the first entry of each list. Workers change these all the time, so a transaction
    * would keep conflicting. The result is only a hint, so this reads the store directly.
    */
-  #look() {
+  private look() {
     return Effect.gen({ self: this }, function* () {
-      const cells = this.#cells
-      const { engine }: StoreShape = yield* this.#base.store
-      const timed = [["delayed", 0] as const, ...this.#kept]
+      const cells = this.cells
+      const { engine }: StoreShape = yield* this.base.store
+      const timed = [["delayed", 0] as const, ...this.kept]
       const lists = [
         cells.lists.waiting,
         cells.idleWorkers.list,
         cells.groups.lapses,
         ...timed.map(([state]) => cells.lists[state])
       ]
-      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.#relay.lookRanges]
+      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.relay.lookRanges]
       const keys = [cells.scheduler, controlsKey(cells.name), cells.onDeadQueue.wanted, cells.setAsideCounter]
       const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
@@ -271,7 +271,7 @@ export class Maintenance {
    * that role. `isNew` says that this is the worker's first round under this name. `last` is the result of its previous
    * round.
    */
-  #round(
+  private round(
     session: Sessions.Session,
     name: WorkerName,
     isNew: boolean,
@@ -279,10 +279,10 @@ export class Maintenance {
     { repair, taker }: { readonly repair: ClockRepair; readonly taker: Taker | undefined }
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const cells = this.#cells
-      const look = yield* this.#look()
+      const cells = this.cells
+      const look = yield* this.look()
       const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } = look
-      const nowMillis = yield* this.#base.now
+      const nowMillis = yield* this.base.now
       repair.notice(seen, nowMillis)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
       // scheduler doesn't count as late if the first delayed job has changed since the last round.
@@ -298,26 +298,26 @@ export class Maintenance {
         if (takesOver && Sessions.exists(tx, session)) {
           addCleanup(tx, session, cells)
           tx.set(cells.scheduler, jsonValue(name))
-          this.#remind(tx)
+          this.remind(tx)
           cells.onDeadQueue.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
-      if (!isDue && (takesOver || wakes)) yield* this.#base.operation("keep", prepare)
+      if (!isDue && (takesOver || wakes)) yield* this.base.operation("keep", prepare)
       // A new worker would otherwise take jobs that are less urgent than those in the inbox.
-      if (isNew && inboxRow !== undefined) yield* this.#relay.step
-      if (isScheduler) yield* this.#relay.notice(inboxRow)
-      if (isScheduler && look.recordsDeaths && this.#onDead === undefined)
-        yield* removeUnwanted(this.#base, cells.onDeadQueue)
-      const isMoreDue = isDue && (yield* this.#doDue(prepare))
-      const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.#removeLapsed())
+      if (isNew && inboxRow !== undefined) yield* this.relay.step
+      if (isScheduler) yield* this.relay.notice(inboxRow)
+      if (isScheduler && look.recordsDeaths && this.onDead === undefined)
+        yield* removeUnwanted(this.base, cells.onDeadQueue)
+      const isMoreDue = isDue && (yield* this.doDue(prepare))
+      const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
-      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
+      const isMore = (isScheduler && (yield* this.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
-      if (look.hasSetAside && taker !== undefined && (yield* this.#findSetAside(taker, session.id)))
+      if (look.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
         untilMillis = nowMillis
       return { isScheduler, isBusy, firstDelayed, setAsideVersion: look.setAsideVersion, nowMillis, untilMillis }
     })
@@ -327,14 +327,14 @@ export class Maintenance {
    * Waits until the next round. While no jobs are waiting, the wait also ends when the role of the scheduler or the
    * jobs that are set aside change, and for the scheduler when work is due.
    */
-  #wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextRound, name: WorkerName) {
+  private wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextRound, name: WorkerName) {
     if (isBusy || untilMillis <= nowMillis) return Effect.sleep(Math.max(0, untilMillis - nowMillis))
-    return this.#base.operation("due", (tx) => {
-      const { scheduler, setAsideCounter } = this.#cells
+    return this.base.operation("due", (tx) => {
+      const { scheduler, setAsideCounter } = this.cells
       tx.prefetch([scheduler, setAsideCounter], [])
       if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
-      if (isScheduler ? !this.#isScheduler(tx, name) : this.#cells.schedulerOf(tx) === undefined) return
-      const next = Math.min(untilMillis, isScheduler ? this.#nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
+      if (isScheduler ? !this.isScheduler(tx, name) : this.cells.schedulerOf(tx) === undefined) return
+      const next = Math.min(untilMillis, isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
       tx.wakeAt(next)
       throw retry
@@ -343,10 +343,10 @@ export class Maintenance {
 
   /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
   scheduler(taker?: Taker): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
-    const base = this.#base
+    const base = this.base
     let name: WorkerName | undefined
     let next: NextRound | undefined
-    const repair = new ClockRepair(base, this.#cells)
+    const repair = new ClockRepair(base, this.cells)
     const [isScheduler, standsBy] = [Latch.makeUnsafe(false), Latch.makeUnsafe(true)]
     const note = (result: NextRound): void => {
       const [opened, closed] = result.isScheduler ? [isScheduler, standsBy] : [standsBy, isScheduler]
@@ -358,23 +358,23 @@ export class Maintenance {
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, slot: session.nextSlot() }
-        return Effect.map(this.#round(session, name!, isNew, last, { repair, taker }), note)
+        return Effect.map(this.round(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next
       next = undefined
-      return last === undefined ? round() : Effect.andThen(this.#wait(last, name!), round(last))
+      return last === undefined ? round() : Effect.andThen(this.wait(last, name!), round(last))
     })
     const resign = base.operation("resign", (tx) => {
-      if (this.#isScheduler(tx, name)) tx.delete(this.#cells.scheduler)
+      if (this.isScheduler(tx, name)) tx.delete(this.cells.scheduler)
     })
-    const duties = [this.#relay.run(taker?.expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
+    const duties = [this.relay.run(taker?.expectJobs), ...(this.onDead === undefined ? [] : [this.onDead.run])]
     return {
       begin: round(),
       loops: [
         waitAndRun,
         ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),
-        ...(this.#onDead === undefined ? [] : [standsBy.whenOpen(this.#onDead.standBy)])
+        ...(this.onDead === undefined ? [] : [standsBy.whenOpen(this.onDead.standBy)])
       ],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
@@ -382,26 +382,26 @@ export class Maintenance {
 
   /** Runs a take that belongs to no worker, with the scheduler's work before and beside it. */
   during<A, E>(take: (stopRelay: () => void) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
-    const relayed = this.#relay.during(take)
-    return Effect.andThen(this.#runAtTimes, this.#onDead?.during(relayed) ?? relayed)
+    const relayed = this.relay.during(take)
+    return Effect.andThen(this.runAtTimes, this.onDead?.during(relayed) ?? relayed)
   }
 
   /**
    * Does the scheduler's work for callers of `process`, whose queue may have no worker at all. Runs at most once a
    * minute, but again at the next call if work is left.
    */
-  get #runAtTimes(): Effect.Effect<void, StoreError, any> {
-    return Effect.flatMap(this.#base.store, ({ engine }) =>
-      Effect.flatMap(this.#base.now, (now) => {
-        const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
+  private get runAtTimes(): Effect.Effect<void, StoreError, any> {
+    return Effect.flatMap(this.base.store, ({ engine }) =>
+      Effect.flatMap(this.base.now, (now) => {
+        const before = this.ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
-        this.#ranMillis.set(engine, now)
+        this.ranMillis.set(engine, now)
         const isNewDay = Math.floor(now / sweepIntervalMillis) !== Math.floor(before / sweepIntervalMillis)
-        const due = this.#doDue(isNewDay ? (tx) => this.#remind(tx) : undefined)
-        const steps = [this.#relay.step, due, this.#removeExcess(), this.#removeLapsed()]
-        if (this.#onDead !== undefined) steps.push(this.#onDead.stepBeforeTake)
-        return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
-          if (isMore.includes(true)) this.#ranMillis.delete(engine)
+        const due = this.doDue(isNewDay ? (tx) => this.remind(tx) : undefined)
+        const steps = [this.relay.step, due, this.removeExcess(), this.removeLapsed()]
+        if (this.onDead !== undefined) steps.push(this.onDead.stepBeforeTake)
+        return Effect.map(despiteOutages(this.base.store, Effect.all(steps), isOutage), (isMore) => {
+          if (isMore.includes(true)) this.ranMillis.delete(engine)
         })
       })
     )

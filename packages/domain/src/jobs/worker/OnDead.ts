@@ -68,28 +68,28 @@ export const removeUnwanted = (
 }
 
 export class OnDead<A> {
-  readonly #base: Collection<A>
-  readonly #queue: OnDeadQueue
-  readonly #handler: DeathHandler<A, any>
+  private readonly base: Collection<A>
+  private readonly queue: OnDeadQueue
+  private readonly handler: DeathHandler<A, any>
   /** For each engine. Concurrent calls of `process` would otherwise all run the handler, and all but one in vain. */
-  readonly #mutexes = new WeakMap<object, Semaphore.Semaphore>()
+  private readonly mutexes = new WeakMap<object, Semaphore.Semaphore>()
 
   constructor(base: Collection<A>, onDeadQueue: OnDeadQueue, handler: DeathHandler<A, any>) {
-    this.#base = base
-    this.#queue = onDeadQueue
-    this.#handler = handler
+    this.base = base
+    this.queue = onDeadQueue
+    this.handler = handler
   }
 
   /** Handles some deaths that are due. Returns whether more may be. */
   get step(): Effect.Effect<boolean, StoreError, any> {
-    const due = this.#base.operation("deaths", (tx) => {
-      this.#queue.announce(tx)
-      return this.#queue.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
+    const due = this.base.operation("deaths", (tx) => {
+      this.queue.announce(tx)
+      return this.queue.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
     })
-    const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.#handle(death)))
-    return Effect.flatMap(this.#base.store, ({ engine }) => {
-      if (!this.#mutexes.has(engine)) this.#mutexes.set(engine, Semaphore.makeUnsafe(1))
-      const oneAtATime = this.#mutexes.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
+    const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.handle(death)))
+    return Effect.flatMap(this.base.store, ({ engine }) => {
+      if (!this.mutexes.has(engine)) this.mutexes.set(engine, Semaphore.makeUnsafe(1))
+      const oneAtATime = this.mutexes.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
       return Effect.map(oneAtATime, ({ length }) => length === maxDeaths)
     })
   }
@@ -100,7 +100,7 @@ export class OnDead<A> {
    */
   get stepBeforeTake(): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const { engine }: StoreShape = yield* this.#base.store
+      const { engine }: StoreShape = yield* this.base.store
       const isMore = Deferred.makeUnsafe<boolean, StoreError>()
       const step = Effect.flatMap(Effect.exit(this.step), (exit) => Deferred.done(isMore, exit))
       engine.forkWith(yield* Effect.context<any>(), step)
@@ -111,9 +111,9 @@ export class OnDead<A> {
 
   /** Handles each death when it is due. */
   get run(): Effect.Effect<never, StoreError, any> {
-    const wait = this.#base.operation("deaths", (tx) => {
-      if (tx.get(this.#queue.wanted) === undefined) return
-      const [first] = this.#queue.first(tx, 1)
+    const wait = this.base.operation("deaths", (tx) => {
+      if (tx.get(this.queue.wanted) === undefined) return
+      const [first] = this.queue.first(tx, 1)
       if (first !== undefined && first.dueMillis <= tx.nowMillis()) return
       if (first !== undefined) tx.wakeAt(first.dueMillis)
       throw retry
@@ -131,7 +131,7 @@ export class OnDead<A> {
    * its program about to end. So a last step follows.
    */
   during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
-    const run = Effect.interruptible(outsideTransactions(despiteOutages(this.#base.store, this.run, isOutage)))
+    const run = Effect.interruptible(outsideTransactions(despiteOutages(this.base.store, this.run, isOutage)))
     const withLastStep = Effect.tapCause(self, () => Effect.ignore(this.step))
     return Effect.acquireUseRelease(Effect.forkChild(run), () => withLastStep, Fiber.interrupt)
   }
@@ -143,8 +143,8 @@ export class OnDead<A> {
     tx.onCommit({ effect: started as Effect.Effect<unknown> })
   }
 
-  #handle(death: Death): Effect.Effect<unknown, StoreError, any> {
-    const [base, onDeadQueue] = [this.#base, this.#queue]
+  private handle(death: Death): Effect.Effect<unknown, StoreError, any> {
+    const [base, onDeadQueue] = [this.base, this.queue]
     const take = base.operation("deaths", (tx) => {
       const key = onDeadQueue.valueKey(death.tag)
       tx.prefetch([key, onDeadQueue.keyOf(death)], [])
@@ -158,22 +158,22 @@ export class OnDead<A> {
     const body = Effect.flatMap(take, (found) =>
       found === undefined
         ? Effect.void
-        : Effect.orDie(withoutPromise("handler", this.#handler(found.value, { ...death.job })))
+        : Effect.orDie(withoutPromise("handler", this.handler(found.value, { ...death.job })))
     )
     const options = { store: base.store, label: `${base.name}.onDead`, timeout: timeoutMillis }
-    return Effect.catchCause(transactWith(Effect.asVoid(body), options), (cause) => this.#backOff(death, cause))
+    return Effect.catchCause(transactWith(Effect.asVoid(body), options), (cause) => this.backOff(death, cause))
   }
 
-  #backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {
-    const onDeadQueue = this.#queue
+  private backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {
+    const onDeadQueue = this.queue
     const millis = backoffMillis(death.failures)
-    const delay = this.#base.operation("deaths", (tx) => {
+    const delay = this.base.operation("deaths", (tx) => {
       if (tx.get(onDeadQueue.keyOf(death)) === undefined) return false
       tx.delete(onDeadQueue.keyOf(death))
       onDeadQueue.put(tx, { ...death, failures: death.failures + 1, dueMillis: tx.nowMillis() + millis })
       return true
     })
-    const message = `Job queue ${JSON.stringify(this.#base.name)}: \`onDead\` has failed for job ${JSON.stringify(death.job.id)}, and has written nothing. It runs again in ${millis / 1_000} s`
+    const message = `Job queue ${JSON.stringify(this.base.name)}: \`onDead\` has failed for job ${JSON.stringify(death.job.id)}, and has written nothing. It runs again in ${millis / 1_000} s`
     return Effect.flatMap(delay, (isDelayed) => (isDelayed ? Effect.logWarning(message, cause) : Effect.void))
   }
 }

@@ -40,25 +40,25 @@ interface Found {
 }
 
 export class SetAsideJobs {
-  readonly #queue: JobQueue<any>
-  readonly #canRead: (tx: TxView, job: StoredJob) => boolean
+  private readonly queue: JobQueue<any>
+  private readonly canRead: (tx: TxView, job: StoredJob) => boolean
   /**
    * For each engine, the key of the index before which it can read no job. So a process decodes each job once. If a slow
    * commit puts a job before that key, the end of its delay brings it back.
    */
-  readonly #passed = new WeakMap<object, Key>()
+  private readonly passed = new WeakMap<object, Key>()
 
   constructor(queue: JobQueue<any>, canRead: (tx: TxView, job: StoredJob) => boolean) {
-    this.#queue = queue
-    this.#canRead = canRead
+    this.queue = queue
+    this.canRead = canRead
   }
 
   /** Returns those of the next `limit` jobs that this process can read. */
   find(tx: TxView, limit: number, session: string): Found {
-    const { base, cells } = this.#queue
+    const { base, cells } = this.queue
     if (tx.counter(cells.setAsideCounter) === 0) return { keys: [], isMore: false }
     const index = tx.range({
-      start: this.#passed.get(tx.store) ?? cells.setAside,
+      start: this.passed.get(tx.store) ?? cells.setAside,
       end: prefixEnd(cells.setAside),
       limit
     })
@@ -72,11 +72,11 @@ export class SetAsideJobs {
     tx.prefetch(cells.valueKeys(jobs.filter((job) => job !== undefined)), [])
     const isReadable = base.values.convertAll(
       jobs,
-      (job) => job !== undefined && job.record.triedBy?.includes(murmur3(session)) !== true && this.#canRead(tx, job)
+      (job) => job !== undefined && job.record.triedBy?.includes(murmur3(session)) !== true && this.canRead(tx, job)
     )
     const keys = all.filter((_, i) => isReadable[i])
     const last = index[(keys.length > 0 ? isReadable.indexOf(true) : index.length) - 1]
-    if (last !== undefined) this.#passed.set(tx.store, successor(last.key))
+    if (last !== undefined) this.passed.set(tx.store, successor(last.key))
     return { keys, isMore: keys.length === 0 && index.length === limit }
   }
 }

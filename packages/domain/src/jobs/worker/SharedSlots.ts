@@ -20,14 +20,14 @@ export class SharedSlots {
    * Slots that are neither used by a handler nor reserved for a take. A take that has outlasted its reservation may
    * still bring jobs, and then this falls below 0.
    */
-  #free: number
-  readonly #waiting = new Set<Notify>()
-  /** Enforces the limit when `#free` is below 0. The extra jobs wait here for a running handler to end. */
-  readonly #handlers: Semaphore.Semaphore
+  private free: number
+  private readonly waiting = new Set<Notify>()
+  /** Enforces the limit when `free` is below 0. The extra jobs wait here for a running handler to end. */
+  private readonly handlers: Semaphore.Semaphore
 
   constructor(count: number) {
-    this.#free = count
-    this.#handlers = Semaphore.makeUnsafe(count)
+    this.free = count
+    this.handlers = Semaphore.makeUnsafe(count)
   }
 
   /**
@@ -35,19 +35,19 @@ export class SharedSlots {
    * runs its take in `during`, or calls `wait` if it got no slot.
    */
   reserve(worker: Notify, wanted: number): number {
-    const [first = worker] = this.#waiting
-    const count = first === worker ? Math.max(0, Math.min(wanted, this.#free)) : 0
-    this.#free -= count
+    const [first = worker] = this.waiting
+    const count = first === worker ? Math.max(0, Math.min(wanted, this.free)) : 0
+    this.free -= count
     return count
   }
 
   wait(worker: Notify): void {
-    this.#waiting.add(worker)
+    this.waiting.add(worker)
   }
 
   /** Ends the wait of a worker. */
   leave(worker: Notify): void {
-    if (this.#waiting.delete(worker)) this.release(0)
+    if (this.waiting.delete(worker)) this.release(0)
   }
 
   /** Runs the take for which `count` slots were reserved. */
@@ -65,22 +65,22 @@ export class SharedSlots {
 
   /** Keeps workers from reserving `count` slots, until they are released. */
   occupy(count: number): void {
-    this.#free -= count
+    this.free -= count
   }
 
   /** Runs a handler in a slot. */
   run<A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.acquireUseRelease(
-      Effect.sync(() => this.#free--),
-      () => this.#handlers.withPermit(handler),
+      Effect.sync(() => this.free--),
+      () => this.handlers.withPermit(handler),
       () => Effect.sync(() => this.release(1))
     )
   }
 
   release(count: number): void {
-    this.#free += count
-    const [first] = this.#waiting
+    this.free += count
+    const [first] = this.waiting
     // The worker is told in a microtask, so that all handlers that end together free their slots for one take.
-    if (first !== undefined && this.#free > 0) queueMicrotask(first)
+    if (first !== undefined && this.free > 0) queueMicrotask(first)
   }
 }

@@ -91,14 +91,14 @@ export type OnEnd = (
 export const HasAdvice: unique symbol = Symbol.for("@weft/domain/HasAdvice")
 
 export class RunObserver {
-  readonly #queue: string
-  readonly #metrics: ReturnType<typeof metricsOf>
-  readonly #onEnd: OnEnd | undefined
+  private readonly queue: string
+  private readonly metrics: ReturnType<typeof metricsOf>
+  private readonly onEnd: OnEnd | undefined
 
   constructor(queue: string, onEnd?: OnEnd) {
-    this.#queue = queue
-    this.#onEnd = onEnd
-    this.#metrics = metricsOf(queue)
+    this.queue = queue
+    this.onEnd = onEnd
+    this.metrics = metricsOf(queue)
   }
 
   /**
@@ -113,16 +113,16 @@ export class RunObserver {
     const started = Effect.withFiber((fiber) => {
       const clock = fiber.getRef(Clock.Clock)
       const began = monotonicMillis(clock)
-      this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
+      this.metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
       const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
         const millis = monotonicMillis(clock) - began
-        this.#metrics.runMillis.updateUnsafe(millis, fiber.context)
+        this.metrics.runMillis.updateUnsafe(millis, fiber.context)
         if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return undefined
         const cause = Exit.isSuccess(exit) || isPostponed() ? undefined : exit.cause
-        this.#onEnd?.(fiber.context, run, millis, cause)
+        this.onEnd?.(fiber.context, run, millis, cause)
         return cause && this.failed(run, cause)
       })
-      return isTraced(fiber) ? this.#withSpan(run, observed) : observed
+      return isTraced(fiber) ? this.withSpan(run, observed) : observed
     })
     return inTimeSlices(started)
   }
@@ -132,15 +132,18 @@ export class RunObserver {
    * span, the attempt could stretch a trace over days. As a child of the worker's span, it would be in a trace that
    * never ends.
    */
-  #withSpan<A, E, R>({ attempts, id, name, trace }: ObservedRun, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
-    return Effect.withSpan(self, `process ${this.#queue}`, {
+  private withSpan<A, E, R>(
+    { attempts, id, name, trace }: ObservedRun,
+    self: Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E, R> {
+    return Effect.withSpan(self, `process ${this.queue}`, {
       kind: "consumer",
       root: true,
       links: trace === undefined ? [] : [{ span: spanOf(trace), attributes: {} }],
       attributes: {
         "messaging.system": "weft",
         "messaging.operation.type": "process",
-        "messaging.destination.name": this.#queue,
+        "messaging.destination.name": this.queue,
         "messaging.message.id": id,
         ...(name !== undefined && { "weft.job.name": name }),
         "weft.job.attempt": attempts
@@ -152,18 +155,16 @@ export class RunObserver {
   observeBatch<A, E, R>(count: number, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     const attributes = {
       "messaging.system": "weft",
-      "messaging.destination.name": this.#queue,
+      "messaging.destination.name": this.queue,
       "messaging.batch.message_count": count
     }
     const options = { kind: "consumer", root: true, attributes } as const
-    return Effect.withFiber((fiber) =>
-      isTraced(fiber) ? Effect.withSpan(self, `batch ${this.#queue}`, options) : self
-    )
+    return Effect.withFiber((fiber) => (isTraced(fiber) ? Effect.withSpan(self, `batch ${this.queue}`, options) : self))
   }
 
   /** The queue's name in messages. */
   get label(): string {
-    return `Job queue ${JSON.stringify(this.#queue)}`
+    return `Job queue ${JSON.stringify(this.queue)}`
   }
 
   /** Logs and counts a failure. */
@@ -174,8 +175,8 @@ export class RunObserver {
     // A logger may throw while it formats the cause. The message is then logged without the cause.
     const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
     return Effect.andThen(
-      Metric.update(this.#metrics.failures, 1),
-      Effect.annotateLogs(logged, { queue: this.#queue, job: id, attempt: attempts })
+      Metric.update(this.metrics.failures, 1),
+      Effect.annotateLogs(logged, { queue: this.queue, job: id, attempt: attempts })
     )
   }
 }

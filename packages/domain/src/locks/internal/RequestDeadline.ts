@@ -13,22 +13,22 @@ import type { LockError } from "../LockTree.ts"
 import { timedOut, unanswered } from "./lockErrors.ts"
 
 export class RequestDeadline {
-  readonly #clock: Clock.Clock
-  readonly #endMillis: number
+  private readonly clock: Clock.Clock
+  private readonly endMillis: number
   /** Fails a request that has waited for other holders. */
   readonly failWaiting: Effect.Effect<never, LockError>
   /** Fails a request to which the store has not responded. */
   readonly failUnanswered: Effect.Effect<never, LockError>
 
   constructor(label: string, timeoutMillis: number, clock: Clock.Clock) {
-    this.#clock = clock
-    this.#endMillis = monotonicMillis(clock) + timeoutMillis
+    this.clock = clock
+    this.endMillis = monotonicMillis(clock) + timeoutMillis
     this.failWaiting = Effect.failSync(() => timedOut(label, timeoutMillis))
     this.failUnanswered = Effect.failSync(() => unanswered(label, timeoutMillis))
   }
 
   get leftMillis(): number {
-    return Math.max(0, this.#endMillis - monotonicMillis(this.#clock))
+    return Math.max(0, this.endMillis - monotonicMillis(this.clock))
   }
 
   readonly passed = Effect.suspend(() => Effect.sleep(this.leftMillis))

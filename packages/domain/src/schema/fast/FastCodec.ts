@@ -46,26 +46,26 @@ export class FastCodec implements LateEncoder {
     }
   }
 
-  readonly #part: Part
+  private readonly part: Part
   /**
    * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes
    * the cached form without a copy. So this is the owner only if readers can share that form, and else this object.
    */
-  readonly #cachedBy: LateEncoder
+  private readonly cachedBy: LateEncoder
 
   private constructor(part: Part, owner: LateEncoder) {
-    this.#part = part
-    this.#cachedBy = part.handOut === undefined ? owner : this
+    this.part = part
+    this.cachedBy = part.handOut === undefined ? owner : this
   }
 
   /** Validates and copies a value. The bytes of a small one are made when a store needs them. Returns `undefined` if it declines. */
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
-      const cached = this.#part.copy(input)
-      const { at: size, bytes, sizedParts } = this.#write(cached, schemaNumber)
+      const cached = this.part.copy(input)
+      const { at: size, bytes, sizedParts } = this.write(cached, schemaNumber)
       return typeof cached === "object" && cached !== null && size <= maxLateBytes && sizedParts <= maxLateParts
-        ? new Value(undefined, this.#cachedBy, cached, schemaNumber, size)
-        : new Value(bytes.slice(0, size), this.#cachedBy, cached)
+        ? new Value(undefined, this.cachedBy, cached, schemaNumber, size)
+        : new Value(bytes.slice(0, size), this.cachedBy, cached)
     } catch {
       return undefined
     }
@@ -79,9 +79,9 @@ export class FastCodec implements LateEncoder {
       const end = reader.endOf(reader.varint())
       if (codecByteOf(bytes) !== codecBytes.binary || end !== contentEnd(bytes) || reader.byte() !== envelopeByte)
         return undefined
-      const cached = readUpTo(reader, end, this.#part)
-      const decoded = this.#part.handOut === undefined ? cached : this.#part.handOut(cached)
-      value.cache(this.#cachedBy, cached, hasMetadata(bytes))
+      const cached = readUpTo(reader, end, this.part)
+      const decoded = this.part.handOut === undefined ? cached : this.part.handOut(cached)
+      value.cache(this.cachedBy, cached, hasMetadata(bytes))
       return decoded
     } catch {
       return undefined
@@ -92,34 +92,34 @@ export class FastCodec implements LateEncoder {
   copyOf(value: Value): unknown {
     if (value.codec !== this) return undefined
     try {
-      return this.#part.handOut!(value.decoded)
+      return this.part.handOut!(value.decoded)
     } catch {
       return undefined
     }
   }
 
   bytesOf(cached: unknown, schemaNumber: number): Uint8Array {
-    const { at: size, bytes } = this.#write(cached, schemaNumber)
+    const { at: size, bytes } = this.write(cached, schemaNumber)
     return bytes.slice(0, size)
   }
 
   writeTo(cached: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
-    const { at: size, bytes } = this.#write(cached, schemaNumber)
+    const { at: size, bytes } = this.write(cached, schemaNumber)
     if (size > maxLoopBytes) target.set(bytes.subarray(0, size), at)
     else for (let i = 0; i < size; i++) target[at + i] = bytes[i]!
   }
 
   /** Returns a writer that has the bytes of a value, until the next call. */
-  #write(cached: unknown, schemaNumber: number, writer = (sharedWriter ??= new Writer(64 * 1024))): Writer {
+  private write(cached: unknown, schemaNumber: number, writer = (sharedWriter ??= new Writer(64 * 1024))): Writer {
     writer.at = writer.sizedParts = 0
     writer.byte(codecBytes.binary)
     writer.byte(schemaNumber >> 8)
     writer.byte(schemaNumber)
     const mark = writer.beginSized()
     writer.byte(envelopeByte)
-    this.#part.write(writer, cached)
+    this.part.write(writer, cached)
     writer.endSized(mark)
-    return writer.at <= writer.bytes.length ? writer : this.#write(cached, schemaNumber, new Writer(writer.at))
+    return writer.at <= writer.bytes.length ? writer : this.write(cached, schemaNumber, new Writer(writer.at))
   }
 }
 

@@ -68,36 +68,36 @@ const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): Js
 
 /** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
 class Rewriter {
-  readonly #purpose: "text" | "storage" | "sql"
-  readonly #done = new WeakMap<AST, AST>()
+  private readonly purpose: "text" | "storage" | "sql"
+  private readonly done = new WeakMap<AST, AST>()
 
   constructor(purpose: "text" | "storage" | "sql") {
-    this.#purpose = purpose
+    this.purpose = purpose
   }
 
   readonly rewrite = (ast: AST): AST => {
-    const rewritten = this.#done.get(ast) ?? this.#node(ast)
-    this.#done.set(ast, rewritten)
+    const rewritten = this.done.get(ast) ?? this.node(ast)
+    this.done.set(ast, rewritten)
     return rewritten
   }
 
-  #node(ast: AST): AST {
-    const date = this.#purpose === "sql" && idOf(ast) === "Date" ? dateInUtc(ast) : undefined
+  private node(ast: AST): AST {
+    const date = this.purpose === "sql" && idOf(ast) === "Date" ? dateInUtc(ast) : undefined
     if (date !== undefined) return date
     if (ast.encoding !== undefined) {
       const last = ast.encoding.at(-1)!
-      const link = this.#link(last)
+      const link = this.link(last)
       return link === last ? ast : copy(ast, { encoding: [...ast.encoding.slice(0, -1), link] })
     }
     if (isUntyped(ast)) return encodedAs(ast, Schema.Json.ast, unknownFromJson)
-    if (this.#purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
+    if (this.purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
     switch (ast._tag) {
       case "Number":
         return encodedAs(ast, NumberJson.ast, numberFromJson)
       case "Objects":
         return changed(ast, {
-          propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.#typeOf(field))),
-          indexSignatures: mapOrSame(ast.indexSignatures, (entry) => changed(entry, this.#typeOf(entry)))
+          propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.typeOf(field))),
+          indexSignatures: mapOrSame(ast.indexSignatures, (entry) => changed(entry, this.typeOf(entry)))
         })
       case "Arrays":
         return changed(ast, {
@@ -105,7 +105,7 @@ class Rewriter {
           rest: mapOrSame(ast.rest, this.rewrite)
         })
       case "Union":
-        return this.#union(ast)
+        return this.union(ast)
       case "Suspend":
         return new SchemaAST.Suspend(
           () => this.rewrite(ast.thunk()),
@@ -115,21 +115,21 @@ class Rewriter {
           ast.context
         )
       case "Declaration":
-        return this.#declaration(ast)
+        return this.declaration(ast)
       default:
         return ast
     }
   }
 
-  #typeOf({ type }: { readonly type: AST }) {
+  private typeOf({ type }: { readonly type: AST }) {
     return { type: this.rewrite(type) }
   }
 
-  #link(link: SchemaAST.Link): SchemaAST.Link {
+  private link(link: SchemaAST.Link): SchemaAST.Link {
     return changed(link, { to: this.rewrite(link.to) })
   }
 
-  #declaration(ast: SchemaAST.Declaration): AST {
+  private declaration(ast: SchemaAST.Declaration): AST {
     if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
       return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
     }
@@ -137,16 +137,16 @@ class Rewriter {
     // too.
     const linkOf = ast.annotations?.["toCodecJson"] ?? ast.annotations?.["toCodec"]
     const link: SchemaAST.Link | undefined = typeof linkOf === "function" ? linkOf([]) : undefined
-    return link === undefined ? ast : copy(ast, { encoding: [this.#link(link)] })
+    return link === undefined ? ast : copy(ast, { encoding: [this.link(link)] })
   }
 
-  #union(ast: SchemaAST.Union): AST {
+  private union(ast: SchemaAST.Union): AST {
     const given = membersOf(ast, new Set())
     const hasStrings = given.some((member) => !isNumber(member) && formsOf(member).some(isString))
     // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
     // a member of their own, which gets a mark.
     const members = hasStrings ? given.flatMap(splitNumber) : given
-    const ambiguous = ambiguousOf(members, (member) => this.#purpose === "storage" && isDisguised(member))
+    const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isDisguised(member))
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
     if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
     const names: Array<string> = []

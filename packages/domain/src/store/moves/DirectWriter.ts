@@ -23,16 +23,16 @@ type Commit = (
 
 export class DirectWriter {
   readonly client: string
-  readonly #backend: Backend["Service"]
-  readonly #send: typeof withRetries
-  #sequence = 0
+  private readonly backend: Backend["Service"]
+  private readonly send: typeof withRetries
+  private sequence = 0
 
   static readonly make = (backend: Backend["Service"], send = withRetries): Effect.Effect<DirectWriter> =>
     Effect.map(Effect.flatten(SessionNames), (client) => new DirectWriter(backend, client, send))
 
   private constructor(backend: Backend["Service"], client: string, send: typeof withRetries) {
-    this.#send = send
-    this.#backend = backend
+    this.send = send
+    this.backend = backend
     this.client = client
   }
 
@@ -41,10 +41,10 @@ export class DirectWriter {
    * With `Effect.gen`, V8 would keep the writes until a full collection.
    */
   readonly commit: Commit = Effect.fnUntraced({ self: this }, function* (checked) {
-    const id = { client: this.client, sequence: ++this.#sequence }
-    const atMillis = yield* storeNow(this.#backend)
+    const id = { client: this.client, sequence: ++this.sequence }
+    const atMillis = yield* storeNow(this.backend)
     const request = { ...checked, id, resolvedBelow: id.sequence, atMillis, ranges: [] }
-    const [reply] = yield* this.#send(() => this.#backend.commit([request]))
+    const [reply] = yield* this.send(() => this.backend.commit([request]))
     if (reply?._tag === "Refused") return yield* refusedError(reply)
     return reply?._tag === "Committed" ? reply.version : undefined
   })

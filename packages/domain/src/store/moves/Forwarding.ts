@@ -92,16 +92,16 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
 class Forwarding {
   readonly backend: Service
   readonly first: Service
-  readonly #where: Whereabouts
+  private readonly where: Whereabouts
   /**
    * Clients of this process that a move has stopped. Their commits can only be in places that this process has been to,
-   * so `#outcome` need not look for others.
+   * so `outcome` need not look for others.
    */
-  readonly #ownClients = new Set<string>()
+  private readonly ownClients = new Set<string>()
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     this.first = first
-    const where = (this.#where = new Whereabouts(first, scope, context, () => {
+    const where = (this.where = new Whereabouts(first, scope, context, () => {
       Object.assign(this.backend, membersOf(where.place.backend, where.away?.name))
       // Engines still report to the log of an earlier place, which may be up while the store is down, or the reverse.
       const log = backendLogs.get(where.place.origin?.place.backend)
@@ -110,10 +110,10 @@ class Forwarding {
     this.backend = {
       ...first,
       ...membersOf(first),
-      read: this.#read,
+      read: this.read,
       commit: (requests) => this.commit(requests, where.place.backend),
-      changes: this.#changes,
-      outcome: (id) => Effect.suspend(() => this.#outcome(id, where.place)),
+      changes: this.changes,
+      outcome: (id) => Effect.suspend(() => this.outcome(id, where.place)),
       raiseEpoch: first.raiseEpoch && ((above) => where.place.backend.raiseEpoch!(above)),
       place: () => placeOf(where.place.backend),
       readCache: readCacheOf(where)
@@ -121,29 +121,29 @@ class Forwarding {
   }
 
   /** Callers may keep the effect and run it again, so it looks for the place each time. */
-  readonly #read: Service["read"] = (request) =>
+  private readonly read: Service["read"] = (request) =>
     Effect.suspend(() => {
-      const { place } = this.#where
+      const { place } = this.where
       const read = place.readableAt < 0 ? readWithFence(place, request) : place.backend.read(request)
       return Effect.flatMap(read, (reply) => {
         if (place.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
         // The store may have left and come back since the reply, so the reply is of no use either way.
-        return Effect.andThen(this.#untilReadable, this.#read(request))
+        return Effect.andThen(this.untilReadable, this.read(request))
       })
     })
 
-  get #untilReadable(): Effect.Effect<void, StoreError> {
-    return this.#where.lookUntil((found) => found !== "moved")
+  private get untilReadable(): Effect.Effect<void, StoreError> {
+    return this.where.lookUntil((found) => found !== "moved")
   }
 
   commit<E>(
     requests: Requests,
     sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
   ): Effect.Effect<Replies, E | StoreError> {
-    const { place } = this.#where
+    const { place } = this.where
     const checked = requests.map((request) => withCheck(request, place.check))
     return Effect.flatMap(sender.commit(checked), (replies) =>
-      replies.every(isCommitted) ? Effect.succeed(replies) : this.#afterRejection(place, requests, replies)
+      replies.every(isCommitted) ? Effect.succeed(replies) : this.afterRejection(place, requests, replies)
     )
   }
 
@@ -151,15 +151,15 @@ class Forwarding {
    * Waits out a move that has made the store reject requests, and answers these with `TooOld`. Their transactions then run
    * again. An engine that has sent a request before asks for its outcome first.
    */
-  #afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
+  private afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
     const isDueToMove = replies.map((reply, i) => {
       if (reply._tag === "Committed" || reply._tag === "Refused" || isOfMover(requests[i]!)) return false
       return !place.isReadable(reply.version) || (reply._tag === "Conflict" && reply.keys.some(isFence))
     })
     const last = replies[isDueToMove.lastIndexOf(true)]
     if (last === undefined || last._tag === "Refused") return Effect.succeed(replies)
-    for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.#ownClients.add(id.client)
-    const where = this.#where
+    for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.ownClients.add(id.client)
+    const where = this.where
     const answers = Effect.sync(() => {
       const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.place.readableAt, 0), versionWatermark: 0 }
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
@@ -176,7 +176,7 @@ class Forwarding {
    * Ids stay in the place that has got them, and a place answers `Rejected` for what another has committed. So this asks
    * each place in which the store was since the id was made. If this process has not been to one, it can't tell.
    */
-  #outcome(id: AskedId, place: Place): Effect.Effect<Outcome, StoreError> {
+  private outcome(id: AskedId, place: Place): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { minEpoch = 0 } = id
       const followed = new Set<Key>()
@@ -188,30 +188,30 @@ class Forwarding {
         if (earlier._tag !== "Rejected") outcome = earlier
         followed.add(arrivalKey(at.origin.mover))
       }
-      if (isCommitted(outcome) || this.#ownClients.has(id.client)) return outcome
+      if (isCommitted(outcome) || this.ownClients.has(id.client)) return outcome
       // The id may be that of another process, which has followed a move that this one has not noticed.
-      const { ranges } = yield* this.#read({ keys: [], ranges: [arrivals] })
-      if (this.#where.place !== place) return yield* this.#outcome(id, this.#where.place)
+      const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
+      if (this.where.place !== place) return yield* this.outcome(id, this.where.place)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
       return hasAskedAll ? outcome : { _tag: "Forgotten" }
     })
   }
 
-  readonly #changes: Service["changes"] = (request) =>
+  private readonly changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
-      const { place } = this.#where
+      const { place } = this.where
       let { from } = request
       const untilMoved = Stream.mapArrayEffect(place.backend.changes(request), (changes) => {
         const end = endOf(changes.at(-1)!)
         const passOn = () => {
-          if (this.#where.place !== place || !place.isReadable(end)) return Effect.fail("moved" as const)
+          if (this.where.place !== place || !place.isReadable(end)) return Effect.fail("moved" as const)
           from = end
           return Effect.succeed(changes)
         }
-        return place.isReadable(end) ? passOn() : Effect.flatMap(this.#untilReadable, passOn)
+        return place.isReadable(end) ? passOn() : Effect.flatMap(this.untilReadable, passOn)
       })
       return Stream.catch(untilMoved, (error) =>
-        error === "moved" ? this.#changes({ ...request, from }) : Stream.fail(error)
+        error === "moved" ? this.changes({ ...request, from }) : Stream.fail(error)
       )
     })
 }

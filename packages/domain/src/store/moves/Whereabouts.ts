@@ -106,29 +106,31 @@ export class Whereabouts {
   place: Place
   /** Unless the store is at the address of this process: the mover that has taken it from there, and where it is now. */
   away: { readonly mover: string; readonly name: string } | undefined
-  readonly #scope: Scope.Scope
-  readonly #context: Context.Context<never>
-  readonly #onMove: () => void
-  #looking: Fiber.Fiber<Found, StoreError> | undefined
+  private readonly scope: Scope.Scope
+  private readonly context: Context.Context<never>
+  private readonly onMove: () => void
+  private looking: Fiber.Fiber<Found, StoreError> | undefined
   /** The target of the last move that this process has heard of, until it goes there. */
-  #target: { readonly mover: string; readonly backend: Backend["Service"]; readonly scope: Scope.Closeable } | undefined
-  readonly #targetLock = Semaphore.makeUnsafe(1)
+  private target:
+    | { readonly mover: string; readonly backend: Backend["Service"]; readonly scope: Scope.Closeable }
+    | undefined
+  private readonly targetLock = Semaphore.makeUnsafe(1)
 
   constructor(backend: Backend["Service"], scope: Scope.Scope, context: Context.Context<never>, onMove: () => void) {
     this.place = new Place(backend)
-    this.#scope = scope
-    this.#context = context
-    this.#onMove = onMove
+    this.scope = scope
+    this.context = context
+    this.onMove = onMove
   }
 
   /** Reads the fence until `isDone`. Fails if the process can't follow, or after `maxWaitMillis`. */
   lookUntil(isDone: (found: Found) => boolean): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const clock = Context.get(this.#context, Clock.Clock)
+      const clock = Context.get(this.context, Clock.Clock)
       const endMillis = monotonicMillis(clock) + maxWaitMillis
       // The first look may have begun before the caller got its reply, so the second follows at once.
       for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
-        const exit = yield* Fiber.await(this.#sharedLook(looks < 2 ? 0 : pollMillis))
+        const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
         if (Exit.hasInterrupts(exit)) return yield* closedError()
         if (isDone(yield* exit)) return
       }
@@ -137,73 +139,73 @@ export class Whereabouts {
   }
 
   /** A look has a fiber of its own. Otherwise callers with short time limits would never finish opening the target. */
-  #sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
-    if (this.#looking !== undefined && this.#looking.pollUnsafe() === undefined) return this.#looking
-    const look = delayMillis === 0 ? this.#look : Effect.delay(this.#look, delayMillis)
-    return (this.#looking = Fiber.runIn(Effect.runForkWith(this.#context)(look), this.#scope))
+  private sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
+    if (this.looking !== undefined && this.looking.pollUnsafe() === undefined) return this.looking
+    const look = delayMillis === 0 ? this.look : Effect.delay(this.look, delayMillis)
+    return (this.looking = Fiber.runIn(Effect.runForkWith(this.context)(look), this.scope))
   }
 
-  readonly #look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
+  private readonly look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
     const { place } = this
     const { cells, version } = yield* place.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
     const [cell, origin] = cells
     const fence = Cells.fenceOf(cell)
-    if (fence?.state === "moved") return yield* this.#follow(fence)
+    if (fence?.state === "moved") return yield* this.follow(fence)
     const loss = place.takeLostCommits(originOf(origin), version)
     if (loss !== undefined) yield* reportLostCommits(place.backend, loss, version)
     place.readableAt = version
     if (fence?.state === "fenced") return "fenced"
     if (fence?.state === "copying" && cell!.version !== place.check.version)
-      yield* this.#answerRollCall(fence, cell!.version, version)
+      yield* this.answerRollCall(fence, cell!.version, version)
     place.check = { key: Cells.fence, version: cell?.version ?? 0 }
     return "open"
   })
 
   /** Goes to the next place, if the mover has opened it. The store may have left that one, too. */
-  #follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
+  private follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const { arrival, backend } = yield* this.#reach(fence)
+      const { arrival, backend } = yield* this.reach(fence)
       if (arrival === undefined) return "moved"
-      this.#target = undefined
+      this.target = undefined
       this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
       const { mover } = this.away ?? fence
       this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
-      this.#onMove()
+      this.onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
-      return yield* this.#look
+      return yield* this.look
     })
   }
 
   /** Opens the target of a move. A name may be configured wrongly, so the place must have a cell of that very mover. */
-  #reach(fence: Cells.Fence) {
+  private reach(fence: Cells.Fence) {
     return Effect.gen({ self: this }, function* () {
-      if (this.#target?.mover !== fence.mover) yield* Effect.andThen(this.#closeTarget, this.#openTarget(fence))
-      const { backend } = this.#target!
+      if (this.target?.mover !== fence.mover) yield* Effect.andThen(this.closeTarget, this.openTarget(fence))
+      const { backend } = this.target!
       const { cells } = yield* backend.read({ keys: [Cells.arrivalKey(fence.mover), restoreMarker], ranges: [] })
       const [arrival, marker] = cells
       if (arrival !== undefined || Cells.claimOf(marker)?.mover === fence.mover) return { arrival, backend }
-      yield* this.#closeTarget
+      yield* this.closeTarget
       return yield* cantFollow(fence, "It has another store under that name.")
-    }).pipe(this.#targetLock.withPermit)
+    }).pipe(this.targetLock.withPermit)
   }
 
-  #openTarget(fence: Cells.Fence): Effect.Effect<void, StoreError> {
+  private openTarget(fence: Cells.Fence): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const layerOf = yield* Places
       if (layerOf === undefined) return yield* cantFollow(fence, "It needs `Backends.layer` or `Move.Places`.")
-      const scope = yield* Scope.fork(this.#scope)
+      const scope = yield* Scope.fork(this.scope)
       const layer = Layer.fresh(Layer.suspend(() => layerOf(fence.name)))
       const built = yield* Layer.buildWithScope(layer, scope).pipe(
         Effect.onError(() => Scope.close(scope, Exit.void)),
         Effect.catchCause((cause) => Effect.fail(cantFollow(fence, String(Cause.squash(cause)))))
       )
-      this.#target = { mover: fence.mover, backend: Context.get(built, Backend), scope }
+      this.target = { mover: fence.mover, backend: Context.get(built, Backend), scope }
     })
   }
 
-  readonly #closeTarget: Effect.Effect<void> = Effect.suspend(() => {
-    const target = this.#target
-    this.#target = undefined
+  private readonly closeTarget: Effect.Effect<void> = Effect.suspend(() => {
+    const target = this.target
+    this.target = undefined
     return target === undefined ? Effect.void : Scope.close(target.scope, Exit.void)
   })
 
@@ -212,7 +214,7 @@ export class Whereabouts {
    * withdraws it when this process has reached the target. The objection precedes the next commit of the process. So
    * once the mover has seen a heartbeat, it knows that the process has answered.
    */
-  #answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
+  private answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { place } = this
       const writer = yield* DirectWriter.make(place.backend)
@@ -225,7 +227,7 @@ export class Whereabouts {
       yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
       const untilReached = Effect.gen({ self: this }, function* () {
         for (let tries = 1; this.place === place && place.check.version <= fenceVersion; tries++) {
-          const reached = yield* Effect.result(this.#reach(fence))
+          const reached = yield* Effect.result(this.reach(fence))
           if (reached._tag === "Success") return
           // The first failure may be a short outage.
           if (tries === 2)
@@ -237,7 +239,7 @@ export class Whereabouts {
       yield* untilReached.pipe(
         Effect.andThen(withdraw),
         Effect.onInterrupt(() => Effect.timeoutOption(withdraw, withdrawMillis)),
-        Effect.forkIn(this.#scope, { startImmediately: true })
+        Effect.forkIn(this.scope, { startImmediately: true })
       )
     })
   }

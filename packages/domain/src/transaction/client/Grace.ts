@@ -33,25 +33,25 @@ interface Owner {
 }
 
 export class Grace {
-  readonly #owner: Owner
-  #waits = 0
-  #lastEndMillis = -Infinity
+  private readonly owner: Owner
+  private waits = 0
+  private lastEndMillis = -Infinity
   /** Since when callers wait without a response of the store. The time between two waits does not count. */
-  #silentSinceMillis = 0
-  #closingSinceMillis = Infinity
+  private silentSinceMillis = 0
+  private closingSinceMillis = Infinity
   /** How long each interrupted fiber has waited. */
-  readonly #spentMillis = new WeakMap<AnyFiber, number>()
-  readonly #requeues = new Set<AnyFiber>()
+  private readonly spentMillis = new WeakMap<AnyFiber, number>()
+  private readonly requeues = new Set<AnyFiber>()
 
   constructor(owner: Owner) {
-    this.#owner = owner
+    this.owner = owner
   }
 
   /** Called when the store has answered a write. Reads don't count, because a store may answer only those. */
   noteResponse(): void {
-    this.#owner.log.isDown = false
-    if (this.#waits > 0) this.#silentSinceMillis = this.#now()
-    else this.#lastEndMillis = -Infinity
+    this.owner.log.isDown = false
+    if (this.waits > 0) this.silentSinceMillis = this.now()
+    else this.lastEndMillis = -Infinity
   }
 
   /**
@@ -60,12 +60,12 @@ export class Grace {
    */
   wait<A, E, R, B, E2>(self: Effect.Effect<A, E, R>, orElse: Effect.Effect<B, E2>): Effect.Effect<A | B, E | E2, R> {
     return Effect.withFiber((fiber: AnyFiber) => {
-      const spentMillis = this.#spentMillis.get(fiber) ?? 0
-      const expiry = unlessCutOff(this.#sleep(this.#owner.graceMillis - spentMillis), Effect.void)
+      const spentMillis = this.spentMillis.get(fiber) ?? 0
+      const expiry = unlessCutOff(this.sleep(this.owner.graceMillis - spentMillis), Effect.void)
       return Effect.acquireUseRelease(
-        Effect.sync(() => this.#begin()),
+        Effect.sync(() => this.begin()),
         () => Effect.raceFirst(self, Effect.andThen(expiry, orElse)),
-        (beginMillis) => Effect.sync(() => this.#end(fiber, beginMillis - spentMillis))
+        (beginMillis) => Effect.sync(() => this.end(fiber, beginMillis - spentMillis))
       )
     })
   }
@@ -80,68 +80,68 @@ export class Grace {
 
   /** Whether the store is known to be down, or a wait that begins now would have no time. */
   get isOver(): boolean {
-    const atMillis = this.#waits > 0 ? this.#now() : this.#lastEndMillis
-    return this.#owner.log.isDown || (this.#isInRow() && this.#leftMillis(atMillis) <= 0)
+    const atMillis = this.waits > 0 ? this.now() : this.lastEndMillis
+    return this.owner.log.isDown || (this.isInRow() && this.leftMillis(atMillis) <= 0)
   }
 
   /** Makes closing wait for a fiber that requeues items. No lease would bring these back. */
   addRequeue<F extends AnyFiber>(fiber: F): F {
-    this.#requeues.add(fiber)
-    fiber.addObserver(() => this.#requeues.delete(fiber))
+    this.requeues.add(fiber)
+    fiber.addObserver(() => this.requeues.delete(fiber))
     return fiber
   }
 
   /** Waits for the requeues until the deadline of closing, even in an outage. Returns whether all have ended. */
   readonly close: Effect.Effect<boolean> = Effect.clockWith((clock) => {
-    this.#beginClosing()
-    const hasEnded = () => this.#requeues.size === 0
+    this.beginClosing()
+    const hasEnded = () => this.requeues.size === 0
     // A `TestClock` stands still while a store closes, so no time limit would end the wait.
     if (hasEnded() || isTestClock(clock)) return Effect.sync(hasEnded)
     const all: Effect.Effect<void> = Effect.suspend(() =>
-      hasEnded() ? Effect.void : Effect.andThen(Fiber.awaitAll([...this.#requeues]), all)
+      hasEnded() ? Effect.void : Effect.andThen(Fiber.awaitAll([...this.requeues]), all)
     )
-    const leftMillis = this.#closingSinceMillis + this.#owner.graceMillis - this.#now()
+    const leftMillis = this.closingSinceMillis + this.owner.graceMillis - this.now()
     return Effect.map(Effect.timeoutOption(all, Math.max(0, leftMillis)), hasEnded)
   })
 
-  #now(): number {
-    return monotonicMillis(this.#owner.clock)
+  private now(): number {
+    return monotonicMillis(this.owner.clock)
   }
 
-  #isInRow(): boolean {
-    return this.#waits > 0 || this.#now() - this.#lastEndMillis < maxGapMillis
+  private isInRow(): boolean {
+    return this.waits > 0 || this.now() - this.lastEndMillis < maxGapMillis
   }
 
   /** A timer may fire a little early, so less than a millisecond counts as nothing. */
-  #leftMillis(atMillis = this.#now()): number {
-    const sinceMillis = Math.min(this.#silentSinceMillis, this.#closingSinceMillis)
-    return this.#owner.graceMillis - Math.ceil(atMillis - sinceMillis)
+  private leftMillis(atMillis = this.now()): number {
+    const sinceMillis = Math.min(this.silentSinceMillis, this.closingSinceMillis)
+    return this.owner.graceMillis - Math.ceil(atMillis - sinceMillis)
   }
 
-  #beginClosing(): void {
-    this.#closingSinceMillis = Math.min(this.#closingSinceMillis, this.#now())
+  private beginClosing(): void {
+    this.closingSinceMillis = Math.min(this.closingSinceMillis, this.now())
   }
 
-  #begin(): number {
-    const nowMillis = this.#now()
-    if (!this.#isInRow()) this.#silentSinceMillis = nowMillis
-    else if (this.#waits === 0) this.#silentSinceMillis += nowMillis - this.#lastEndMillis
-    if (this.#owner.isClosing?.() === true) this.#beginClosing()
-    this.#waits++
+  private begin(): number {
+    const nowMillis = this.now()
+    if (!this.isInRow()) this.silentSinceMillis = nowMillis
+    else if (this.waits === 0) this.silentSinceMillis += nowMillis - this.lastEndMillis
+    if (this.owner.isClosing?.() === true) this.beginClosing()
+    this.waits++
     return nowMillis
   }
 
-  #end(fiber: AnyFiber, sinceMillis: number): void {
-    this.#waits--
-    this.#lastEndMillis = this.#now()
-    if (isInterrupted(fiber)) this.#spentMillis.set(fiber, this.#lastEndMillis - sinceMillis)
+  private end(fiber: AnyFiber, sinceMillis: number): void {
+    this.waits--
+    this.lastEndMillis = this.now()
+    if (isInterrupted(fiber)) this.spentMillis.set(fiber, this.lastEndMillis - sinceMillis)
   }
 
   /** Sleeps until the shared deadline, which a response may move, but at most for `maxMillis`. */
-  #sleep(maxMillis: number): Effect.Effect<void> {
+  private sleep(maxMillis: number): Effect.Effect<void> {
     return Effect.suspend(() => {
-      const millis = Math.min(maxMillis, this.#leftMillis())
-      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.#sleep(maxMillis - millis))
+      const millis = Math.min(maxMillis, this.leftMillis())
+      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.sleep(maxMillis - millis))
     })
   }
 }

@@ -22,12 +22,12 @@ const heartbeatFactor = 8
 const afterStallFactor = 2
 
 export class CommitThrottle extends BatchThrottle {
-  #heartbeats: Array<PendingCommit> = []
+  private heartbeats: Array<PendingCommit> = []
 
   queued(pending: PendingCommit): void {
     pending.queuedMillis = this.now()
     this.backlog.arrive(1)
-    if (isHeartbeat(pending.writes)) this.#heartbeats.push(pending)
+    if (isHeartbeat(pending.writes)) this.heartbeats.push(pending)
   }
 
   /**
@@ -36,7 +36,7 @@ export class CommitThrottle extends BatchThrottle {
    */
   takeLate(queue: Array<PendingCommit>): ReadonlyArray<PendingCommit> {
     const now = this.now()
-    const latest = now - (this.#isHeartbeatLate(now) ? this.backlog.maxQueueMillis : this.backlog.maxWaitMillis)
+    const latest = now - (this.isHeartbeatLate(now) ? this.backlog.maxQueueMillis : this.backlog.maxWaitMillis)
     const late: Array<PendingCommit> = []
     let kept = 0
     for (let i = 0; i < queue.length && queue[i]!.queuedMillis < latest; i++) {
@@ -48,10 +48,10 @@ export class CommitThrottle extends BatchThrottle {
     return late
   }
 
-  #isHeartbeatLate(now: number): boolean {
-    if (this.#heartbeats.length === 0) return false
-    this.#heartbeats = this.#heartbeats.filter(({ status }) => status === "queued")
-    const since = this.#heartbeats[0]?.queuedMillis ?? now
+  private isHeartbeatLate(now: number): boolean {
+    if (this.heartbeats.length === 0) return false
+    this.heartbeats = this.heartbeats.filter(({ status }) => status === "queued")
+    const since = this.heartbeats[0]?.queuedMillis ?? now
     const { maxQueueMillis, stallMillis } = this.backlog
     return now - since > Math.max(maxQueueMillis * heartbeatFactor, stallMillis + maxQueueMillis * afterStallFactor)
   }

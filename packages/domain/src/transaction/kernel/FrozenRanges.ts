@@ -20,29 +20,29 @@ import type { Item, TxView } from "./TxView.ts"
 
 /** Only for ranges without appended items. Of a counter, they tell only whether it is there. */
 export class FrozenRanges {
-  readonly #ranges: ReadonlyArray<Range>
-  readonly #root: Attempt
+  private readonly ranges: ReadonlyArray<Range>
+  private readonly root: Attempt
   /** A copy of what the transaction had written in the ranges. */
-  readonly #writes = new Journal()
+  private readonly writes = new Journal()
 
   constructor(tx: TxView, ranges: ReadonlyArray<Range>) {
     const attempt = asAttempt(tx)
     attempt.check()
-    this.#ranges = ranges.map(({ end, start }) => ({ start, end }))
-    this.#root = attempt.root
-    this.#copyWrites(attempt)
+    this.ranges = ranges.map(({ end, start }) => ({ start, end }))
+    this.root = attempt.root
+    this.copyWrites(attempt)
   }
 
-  #copyWrites({ journal, parent }: Attempt): void {
+  private copyWrites({ journal, parent }: Attempt): void {
     if (parent !== undefined) {
-      this.#copyWrites(parent)
+      this.copyWrites(parent)
       // The pages will miss what a concurrent branch merges meanwhile. Any such write must make this branch run again.
-      for (const range of this.#ranges) journal.addRange({ ...range, entries: [] })
+      for (const range of this.ranges) journal.addRange({ ...range, entries: [] })
     }
-    for (const { end, start } of journal.deletedRanges ?? []) this.#writes.deleteRange(start, end)
-    for (const { delta, key, kind, value } of this.#ranges.flatMap((range) => journal.writesWithin(range))) {
-      if (kind === WriteKind.delete) this.#writes.delete(key)
-      else this.#writes.set(key, kind === WriteKind.add ? fromCounter(delta) : value!)
+    for (const { end, start } of journal.deletedRanges ?? []) this.writes.deleteRange(start, end)
+    for (const { delta, key, kind, value } of this.ranges.flatMap((range) => journal.writesWithin(range))) {
+      if (kind === WriteKind.delete) this.writes.delete(key)
+      else this.writes.set(key, kind === WriteKind.add ? fromCounter(delta) : value!)
     }
   }
 
@@ -55,30 +55,28 @@ export class FrozenRanges {
     attempt: Attempt | undefined,
     fiber: Fiber.Fiber<unknown, unknown>
   ): Effect.Effect<A, E, R> {
-    const root = this.#root
+    const root = this.root
     if (attempt?.root !== root) return Exit.die(new TransactionEnded(root.label))
     const base: BranchBase = {
-      getUnchecked: (key) => (this.#has(key) ? this.#get(key) : attempt.getUnchecked(key)),
-      rangeUnchecked: (range) => (this.#has(range.start) ? this.#range(range) : attempt.rangeUnchecked(range)),
+      getUnchecked: (key) => (this.has(key) ? this.get(key) : attempt.getUnchecked(key)),
+      rangeUnchecked: (range) => (this.has(range.start) ? this.range(range) : attempt.rangeUnchecked(range)),
       prefetchUnchecked: (keys, ranges) => root.prefetchStored(keys, ranges)
     }
     return branch(self, attempt, fiber, undefined, base)
   }
 
-  #has(key: Key): boolean {
-    return this.#ranges.some(({ end, start }) => start <= key && key < end)
+  private has(key: Key): boolean {
+    return this.ranges.some(({ end, start }) => start <= key && key < end)
   }
 
-  #get(key: Key): Value | undefined {
-    const own = this.#writes.find(key)
+  private get(key: Key): Value | undefined {
+    const own = this.writes.find(key)
     if (own?.kind === WriteKind.set) return own.value
-    return own?.kind === WriteKind.delete || this.#writes.isInDeletedRange(key)
-      ? undefined
-      : this.#root.storedValue(key)
+    return own?.kind === WriteKind.delete || this.writes.isInDeletedRange(key) ? undefined : this.root.storedValue(key)
   }
 
-  #range(range: Range): ReadonlyArray<Item> {
-    const read = (chunk: Range) => this.#root.storedRange(chunk)
-    return readMerged(this.#writes, range, range.limit ?? Infinity, read, ({ value }) => value!).items
+  private range(range: Range): ReadonlyArray<Item> {
+    const read = (chunk: Range) => this.root.storedRange(chunk)
+    return readMerged(this.writes, range, range.limit ?? Infinity, read, ({ value }) => value!).items
   }
 }

@@ -16,29 +16,29 @@ import type * as Fiber from "effect/Fiber"
 const maxEntries = 512
 
 export class WorkBudget {
-  #entries = 0
+  private entries = 0
   /** Whether the count has reached its maximum before, in this iteration of the event loop. */
-  #isSameIteration = false
+  private isSameIteration = false
 
   /** Counts entries that an operation has read or written. */
   spend(entries: number): void {
-    this.#entries += entries
+    this.entries += entries
   }
 
   /** Whether a fiber must yield before its next operation. */
   mustYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    return this.#entries >= maxEntries && this.#isIterationLong(fiber)
+    return this.entries >= maxEntries && this.isIterationLong(fiber)
   }
 
   /**
    * The count may be the sum of many short iterations, which must not cost a pause. So a task watches for the end of
    * this one.
    */
-  #isIterationLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    this.#entries = 0
-    if (this.#isSameIteration) return true
-    this.#isSameIteration = true
-    fiber.currentDispatcher.scheduleTask(() => (this.#isSameIteration = false), 0)
+  private isIterationLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
+    this.entries = 0
+    if (this.isSameIteration) return true
+    this.isSameIteration = true
+    fiber.currentDispatcher.scheduleTask(() => (this.isSameIteration = false), 0)
     return false
   }
 }

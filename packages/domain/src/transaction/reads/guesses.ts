@@ -112,7 +112,7 @@ export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => {
 /** A short range that rarely changes. It remembers the entries that each opened store has last read there. */
 export class StableRange {
   readonly range: Range
-  readonly #lastRead = new WeakMap<object, ReadonlyArray<Entry>>()
+  private readonly lastRead = new WeakMap<object, ReadonlyArray<Entry>>()
 
   constructor(range: Range) {
     this.range = range
@@ -121,8 +121,8 @@ export class StableRange {
   /** Like `tx.range`. */
   read(tx: TxView): ReadonlyArray<Item> {
     const items = tx.range(this.range)
-    const read = isAsync(asAttempt(tx)) ? this.#inReadSet(tx) : undefined
-    if (read !== undefined) this.#lastRead.set(tx.store, read.entries)
+    const read = isAsync(asAttempt(tx)) ? this.inReadSet(tx) : undefined
+    if (read !== undefined) this.lastRead.set(tx.store, read.entries)
     return items
   }
 
@@ -133,9 +133,9 @@ export class StableRange {
   guess(tx: TxView): ReadonlyArray<Item> {
     const attempt = asAttempt(tx)
     if (!mayGuess(attempt)) return this.read(tx)
-    const entries = this.#lastRead.get(tx.store)
+    const entries = this.lastRead.get(tx.store)
     const { end, start } = this.range
-    if (entries === undefined || this.#isInMemory(attempt) || readerOf(attempt).speculativeReads.isWritten(start, end))
+    if (entries === undefined || this.isInMemory(attempt) || readerOf(attempt).speculativeReads.isWritten(start, end))
       return this.read(tx)
     attempt.journal.addRange({ start, end, entries, isAssumed: true })
     noteAssumption(attempt)
@@ -143,12 +143,12 @@ export class StableRange {
   }
 
   /** A store checks a range that was read by its recent commits, which is cheaper than comparing the entries. */
-  #isInMemory(attempt: AsyncAttempt): boolean {
-    if (attempt.engine.backend.capabilities.reach === "host" || this.#inReadSet(attempt) !== undefined) return true
+  private isInMemory(attempt: AsyncAttempt): boolean {
+    if (attempt.engine.backend.capabilities.reach === "host" || this.inReadSet(attempt) !== undefined) return true
     return readerOf(attempt).isCached(attempt, this.range)
   }
 
-  #inReadSet(tx: TxView) {
+  private inReadSet(tx: TxView) {
     const { end, start } = this.range
     return asAttempt(tx).journal.ranges?.findLast((each) => each.start === start && each.end === end)
   }

@@ -21,22 +21,22 @@ import type { RunState } from "./RunState.ts"
 import type { Wait } from "./Wait.ts"
 
 export class CompensationLog {
-  readonly #run: RunState
-  readonly #byFrame = new WeakMap<Frame, Compensation>()
-  readonly #byFinalizer = new Map<Finalizer, Compensation>()
+  private readonly run: RunState
+  private readonly byFrame = new WeakMap<Frame, Compensation>()
+  private readonly byFinalizer = new Map<Finalizer, Compensation>()
   /** The labels that today's code has asked for inside `withCompensation`. */
-  readonly #reached = new Set<string>()
+  private readonly reached = new Set<string>()
   /** For each label, how many of its registered compensations have not run. */
-  readonly #registered = new Map<string, number>()
+  private readonly registered = new Map<string, number>()
 
   constructor(run: RunState) {
-    this.#run = run
+    this.run = run
   }
 
   /** Returns the calls of `withCompensation` that a running or blocked coroutine is in, the outermost first. */
   around(coroutine: Coroutine): ReadonlyArray<Compensation> {
     const own = framesOf(coroutine.fiber).flatMap(
-      (frame) => this.#byFrame.get(frame) ?? this.#adopt(frame, coroutine) ?? []
+      (frame) => this.byFrame.get(frame) ?? this.adopt(frame, coroutine) ?? []
     )
     return own.length === 0 ? coroutine.outerCompensations : [...coroutine.outerCompensations, ...own]
   }
@@ -50,8 +50,8 @@ export class CompensationLog {
    * Begins to track a frame, if it is one of `withCompensation`. Replaces the frame's callback, by which Effect
    * registers the compensation, and defers the interruptions of its coroutine.
    */
-  #adopt(frame: Frame, coroutine: Coroutine): Compensation | undefined {
-    const run = this.#run
+  private adopt(frame: Frame, coroutine: Coroutine): Compensation | undefined {
+    const run = this.run
     if (!run.shared.recognizer.isCompensation(frame)) {
       if (run.shared.recognizer.isOfOtherCopy(frame))
         run.refuse(
@@ -65,11 +65,11 @@ export class CompensationLog {
       return undefined
     }
     const compensation: Compensation = { labels: new Set(), hasSkipped: false }
-    this.#byFrame.set(frame, compensation)
+    this.byFrame.set(frame, compensation)
     if (coroutine.step !== undefined) return compensation
     const register = frame.payload
     frame.payload = (value) =>
-      Effect.map(this.#register(compensation, register(value)), () => {
+      Effect.map(this.register(compensation, register(value)), () => {
         if (coroutine.deferred !== undefined && !this.isInside(coroutine)) run.coroutines.interrupt(coroutine)
       })
     run.coroutines.deferInterruptions(coroutine, () => run.state._tag !== "closed" && this.isInside(coroutine))
@@ -77,14 +77,14 @@ export class CompensationLog {
   }
 
   /** Effect's finalizer goes into a scope of its own, so that the run can tell which work it undoes. */
-  #register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
+  private register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
     if (compensation.labels.size === 0) return compensation.hasSkipped ? Effect.void : register
-    const { instance, journal, nowMillis } = this.#run
+    const { instance, journal, nowMillis } = this.run
     const scope = Scope.makeUnsafe()
     const finalizer: Finalizer = (exit) => Scope.close(scope, exit)
-    this.#byFinalizer.set(finalizer, compensation)
+    this.byFinalizer.set(finalizer, compensation)
     for (const label of compensation.labels) {
-      this.#registered.set(label, (this.#registered.get(label) ?? 0) + 1)
+      this.registered.set(label, (this.registered.get(label) ?? 0) + 1)
       if ((journal.get("compensation", label)?.value ?? "open") === "open")
         journal.put("compensation", label, { at: nowMillis, value: "owed" }, "later")
     }
@@ -97,31 +97,31 @@ export class CompensationLog {
   /** Notes that the present code has come to a wait inside `withCompensation`. */
   asked({ coroutine, compensations, label }: Wait): void {
     if (compensations.length === 0) return
-    this.#reached.add(label)
+    this.reached.add(label)
     coroutine.replayRaces()
   }
 
   /** Lists work before it begins, so that the journal has it no later than the success. */
   open({ compensations, label }: Wait): void {
-    const { journal, nowMillis } = this.#run
+    const { journal, nowMillis } = this.run
     if (compensations.length > 0 && !journal.has("compensation", label))
       journal.put("compensation", label, { at: nowMillis, value: "open" }, "later")
   }
 
   /** Whether a finalizer is a part of the workflow, which runs only at the end of its execution. */
   isDurable(finalizer: Finalizer): boolean {
-    return this.#byFinalizer.has(finalizer) || this.#run.shared.recognizer.isDurable(finalizer)
+    return this.byFinalizer.has(finalizer) || this.run.shared.recognizer.isDurable(finalizer)
   }
 
   /** How many finalizers belong to no step. They have no name, so the journal only counts them. */
-  get #unnamed(): number {
-    const { instance, shared } = this.#run
-    if (countFinalizers(instance.scope) <= this.#byFinalizer.size) return 0
+  private get unnamed(): number {
+    const { instance, shared } = this.run
+    if (countFinalizers(instance.scope) <= this.byFinalizer.size) return 0
     return finalizersOf(instance.scope).filter(shared.recognizer.isDurable).length
   }
 
   countUnnamed(): void {
-    const [{ journal, nowMillis }, value] = [this.#run, this.#unnamed]
+    const [{ journal, nowMillis }, value] = [this.run, this.unnamed]
     // If a deploy has taken the step out of a compensation, that is no further work to undo.
     if (value > (journal.get("finalizers")?.value ?? 0) && this.missing.length === 0)
       journal.put("finalizers", "", { at: nowMillis, value }, "later")
@@ -129,38 +129,38 @@ export class CompensationLog {
 
   /** Whether a failure would have anything to undo. */
   get hasWork(): boolean {
-    return this.#reached.size > 0 || this.#unnamed > 0
+    return this.reached.size > 0 || this.unnamed > 0
   }
 
   /** The labels of the listed work for which this run has no compensation yet. */
   get missing(): ReadonlyArray<string> {
-    const { journal } = this.#run
+    const { journal } = this.run
     const named = notUndone(journal).filter((label) =>
-      journal.get("compensation", label)!.value === "owed" ? !this.#registered.has(label) : !this.#reached.has(label)
+      journal.get("compensation", label)!.value === "owed" ? !this.registered.has(label) : !this.reached.has(label)
     )
-    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedFinalizers] : named
+    return this.unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedFinalizers] : named
   }
 
   /** The labels of what has succeeded inside a `withCompensation` whose effect has not. */
   get incomplete(): ReadonlyArray<string> {
-    return notUndone(this.#run.journal).filter((label) => !this.#registered.has(label))
+    return notUndone(this.run.journal).filter((label) => !this.registered.has(label))
   }
 
   labelsOf(finalizer: Finalizer): ReadonlyArray<string> {
-    return [...(this.#byFinalizer.get(finalizer)?.labels ?? [])]
+    return [...(this.byFinalizer.get(finalizer)?.labels ?? [])]
   }
 
   isDone(finalizer: Finalizer): boolean {
     const labels = this.labelsOf(finalizer)
-    return labels.length > 0 && labels.every((label) => this.#run.journal.get("compensation", label)?.value === "done")
+    return labels.length > 0 && labels.every((label) => this.run.journal.get("compensation", label)?.value === "done")
   }
 
   /** Notes that a compensation is done. New code then need not have it, and can't run it under another name. */
   recordDone(finalizer: Finalizer): void {
-    const { journal, nowMillis } = this.#run
+    const { journal, nowMillis } = this.run
     for (const label of this.labelsOf(finalizer)) {
-      const left = this.#registered.get(label)! - 1
-      this.#registered.set(label, left)
+      const left = this.registered.get(label)! - 1
+      this.registered.set(label, left)
       if (left === 0 && journal.get("compensation", label)?.value !== "done")
         journal.put("compensation", label, { at: nowMillis, value: "done" }, "later")
     }

@@ -49,7 +49,7 @@ export class Coroutine {
   readonly fiber: AnyFiber
   readonly parent: Coroutine | undefined
   /** The fiber of the function, the finalizer or the step to which the coroutine belongs. */
-  readonly #root: AnyFiber
+  private readonly root: AnyFiber
   readonly step: OuterStep | undefined
   readonly race: Race | undefined
   /** The calls of `withCompensation` that the outer fibers were in when this one began. */
@@ -71,7 +71,7 @@ export class Coroutine {
   ) {
     this.fiber = fiber
     this.parent = parent
-    this.#root = parent === undefined ? fiber : parent.#root
+    this.root = parent === undefined ? fiber : parent.root
     this.step = step
     this.outerCompensations = outer
     this.signals = new ReceivedSignals((parent ?? step?.coroutine)?.signals)
@@ -98,11 +98,11 @@ export class Coroutine {
   get isDoomed(): boolean {
     if (!isInterruptible(this.fiber)) return false
     if (this.deferred !== undefined) return true
-    return this.#isJoined ? this.parent!.isDoomed : this.#root.pollUnsafe() !== undefined
+    return this.isJoined ? this.parent!.isDoomed : this.root.pollUnsafe() !== undefined
   }
 
   /** Whether the parent is blocked on the end of this fiber. */
-  get #isJoined(): boolean {
+  private get isJoined(): boolean {
     const on = this.parent?.blockedOn
     if (on instanceof Set) return on.has(this.fiber)
     return on === this.fiber || (Array.isArray(on) && on.includes(this.fiber))
@@ -110,7 +110,7 @@ export class Coroutine {
 
   /** Whether the function or the step waits for this coroutine. It does not for one that it has only forked. */
   get isAwaited(): boolean {
-    return this.parent === undefined || (this.#isJoined && this.parent.isAwaited)
+    return this.parent === undefined || (this.isJoined && this.parent.isAwaited)
   }
 
   /** Makes each replay run the races around this coroutine. Effect would only return their stored winners. */

@@ -29,12 +29,12 @@ interface Listener {
 const matters = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
 
 export class Coroutines implements Supervisor.Supervisor {
-  readonly #listener: Listener
-  readonly #all = new Map<unknown, Coroutine>()
-  readonly #running = new Set<Coroutine>()
-  readonly #absent = new Set<Coroutine>()
-  readonly #roots = new Set<Coroutine>()
-  #nextRoot: { readonly step: OuterStep | undefined; coroutine?: Coroutine } | undefined
+  private readonly listener: Listener
+  private readonly all = new Map<unknown, Coroutine>()
+  private readonly running = new Set<Coroutine>()
+  private readonly allAbsent = new Set<Coroutine>()
+  private readonly rootSet = new Set<Coroutine>()
+  private nextRoot: { readonly step: OuterStep | undefined; coroutine?: Coroutine } | undefined
   /** The coroutines whose interruption is deferred. */
   readonly deferred = new Set<Coroutine>()
   /**
@@ -46,13 +46,13 @@ export class Coroutines implements Supervisor.Supervisor {
   hasReturned = false
 
   constructor(listener: Listener) {
-    this.#listener = listener
+    this.listener = listener
   }
 
   /** Starts the function, a finalizer, or the code of a step. */
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>, step?: OuterStep): Coroutine {
     const outer = Context.get(context, Supervisor.Supervisor)
-    const root: { readonly step: OuterStep | undefined; coroutine?: Coroutine } = (this.#nextRoot = { step })
+    const root: { readonly step: OuterStep | undefined; coroutine?: Coroutine } = (this.nextRoot = { step })
     const supervisor = outer === undefined ? this : Supervisor.combine(outer, this)
     Effect.runForkWith(Context.add(context, Supervisor.Supervisor, supervisor))(self)
     return root.coroutine!
@@ -60,21 +60,21 @@ export class Coroutines implements Supervisor.Supervisor {
 
   /** A fiber that a callback has started is unknown until it asks for something. */
   of(fiber: AnyFiber, step: OuterStep | undefined): Coroutine {
-    return this.#all.get(fiber) ?? new Coroutine(fiber, undefined, step, [])
+    return this.all.get(fiber) ?? new Coroutine(fiber, undefined, step, [])
   }
 
   get roots(): ReadonlyArray<Coroutine> {
-    return [...this.#roots]
+    return [...this.rootSet]
   }
 
   get isQuiet(): boolean {
-    for (const coroutine of this.#running) if (matters(coroutine)) return false
+    for (const coroutine of this.running) if (matters(coroutine)) return false
     return true
   }
 
   /** Returns the absent coroutines of a step, or of the function. */
   absent(step?: OuterStep): ReadonlyArray<Coroutine> {
-    return [...this.#absent].filter((coroutine) => coroutine.step === step)
+    return [...this.allAbsent].filter((coroutine) => coroutine.step === step)
   }
 
   /** Lets the interruptions of a coroutine wait while `mustDefer` says so. One by the fiber itself is a suspension. */
@@ -83,7 +83,7 @@ export class Coroutines implements Supervisor.Supervisor {
       if (by === coroutine.fiber.id || !mustDefer()) return interrupt()
       coroutine.deferred ??= { reason: this.reason, interrupt }
       this.deferred.add(coroutine)
-      this.#listener.changed()
+      this.listener.changed()
     })
   }
 
@@ -98,48 +98,48 @@ export class Coroutines implements Supervisor.Supervisor {
   }
 
   onStart(fiber: AnyFiber, from: AnyFiber | undefined): void {
-    const root = this.#nextRoot
-    this.#nextRoot = undefined
+    const root = this.nextRoot
+    this.nextRoot = undefined
     // Effect names no parent for the sides of a race.
-    const parent = root === undefined ? this.#all.get(from ?? Fiber.getCurrent()) : undefined
+    const parent = root === undefined ? this.all.get(from ?? Fiber.getCurrent()) : undefined
     if (root === undefined && parent === undefined) return
-    const outer = parent === undefined ? [] : this.#listener.compensationsAround(parent)
+    const outer = parent === undefined ? [] : this.listener.compensationsAround(parent)
     const coroutine = new Coroutine(fiber, parent, (root ?? parent)?.step, outer)
-    if (root !== undefined) this.#roots.add((root.coroutine = coroutine))
-    this.#all.set(fiber, coroutine)
-    this.#running.add(coroutine)
+    if (root !== undefined) this.rootSet.add((root.coroutine = coroutine))
+    this.all.set(fiber, coroutine)
+    this.running.add(coroutine)
   }
 
   onBlock(fiber: AnyFiber, on: object | undefined): void {
-    const coroutine = this.#all.get(fiber)
+    const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
     coroutine.blockedOn = on
-    this.#running.delete(coroutine)
+    this.running.delete(coroutine)
     const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
-    const joined = fibers.flatMap((each) => this.#all.get(each) ?? [])
-    if (joined.length > 0) this.#listener.joins(coroutine, joined)
-    else if (on !== Effect.never) this.#absent.add(coroutine)
-    if (matters(coroutine)) this.#listener.changed()
+    const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
+    if (joined.length > 0) this.listener.joins(coroutine, joined)
+    else if (on !== Effect.never) this.allAbsent.add(coroutine)
+    if (matters(coroutine)) this.listener.changed()
   }
 
   onUnblock(fiber: AnyFiber): void {
-    const coroutine = this.#all.get(fiber)
+    const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
     coroutine.blockedOn = undefined
-    if (this.#absent.delete(coroutine) && coroutine.step === undefined) this.hasReturned = true
-    this.#running.add(coroutine)
+    if (this.allAbsent.delete(coroutine) && coroutine.step === undefined) this.hasReturned = true
+    this.running.add(coroutine)
   }
 
   onEnd(fiber: AnyFiber, exit: AnyExit): void {
-    const coroutine = this.#all.get(fiber)
+    const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
-    this.#all.delete(fiber)
-    for (const set of [this.#running, this.#roots, this.deferred]) set.delete(coroutine)
+    this.all.delete(fiber)
+    for (const set of [this.running, this.rootSet, this.deferred]) set.delete(coroutine)
     coroutine.signals.passOn()
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
-    if (isInterrupted) this.#listener.orphaned(coroutine.children)
+    if (isInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
-    if (matters(coroutine) || coroutine.parent === undefined) this.#listener.changed()
+    if (matters(coroutine) || coroutine.parent === undefined) this.listener.changed()
   }
 }

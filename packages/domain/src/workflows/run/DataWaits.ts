@@ -49,58 +49,61 @@ const afterEarlyFailure = "1 second"
 const [changed, needsRun] = [Symbol("changed"), Symbol("needsRun")]
 
 export class DataWaits {
-  readonly #executions: Executions
+  private readonly executions: Executions
   /** The session of each watcher, or `null` if it has stopped. */
-  readonly #watchers: DMap.DMap<string, string | null>
-  readonly #waits: DMap.DMap<DataWait, Ref>
+  private readonly watchers: DMap.DMap<string, string | null>
+  private readonly waits: DMap.DMap<DataWait, Ref>
 
   constructor(executions: Executions) {
     const { NullOr, String } = Schema
-    this.#executions = executions
-    this.#watchers = DMap.make(`${executions.name}/watchers`, { key: String, value: NullOr(String) })
-    this.#waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref })
+    this.executions = executions
+    this.watchers = DMap.make(`${executions.name}/watchers`, { key: String, value: NullOr(String) })
+    this.waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref })
   }
 
   /** Ends the probes of a wait, in whichever process they are. Each run does this first. */
   forget(wait: DataWait) {
-    return this.#waits.remove(wait)
+    return this.waits.remove(wait)
   }
 
-  #wake(wait: DataWait) {
+  private wake(wait: DataWait) {
     return Tx.transact(
-      Effect.flatMap(this.forget(wait), (ref) => (Option.isSome(ref) ? this.#executions.wake(ref.value) : Effect.void))
+      Effect.flatMap(this.forget(wait), (ref) => (Option.isSome(ref) ? this.executions.wake(ref.value) : Effect.void))
     )
   }
 
   /** The transaction of a probe. It reads the job last, so that a probe that waits hears of no other jobs. */
-  readonly #commit = Effect.fnUntraced({ self: this }, function* (wait: DataWait, ref: Ref, { key, step }: Probe) {
-    if ((yield* Tx.attempt).reason === "retry") return yield* Effect.fail(changed)
-    if (!(yield* this.#waits.has(wait))) return
-    const entry = yield* step
-    const { journal } = this.#executions
-    const queue = this.#executions.queue(ref[0])
-    const [job, isStored, { isPaused }] = yield* Effect.all(
-      [Effect.map(queue.get(ref[1]), Option.getOrUndefined), journal.has([...ref, "step", key]), queue.controls],
-      together
-    )
-    // If the job is due already, a signal, a time limit or an interrupt has come before this data. The step may no
-    // longer be wanted then, and only a run can decide that.
-    const isAsleep = job?.state === "delayed" && job.failure === undefined && Math.floor(job.readyMillis) > entry.at
-    if (!isAsleep || isStored || isPaused) return yield* Effect.fail(needsRun)
-    yield* Effect.all([journal.set([...ref, "step", key], entry), this.forget(wait), queue.retry(ref[1])])
-  })
+  private readonly commit = Effect.fnUntraced(
+    { self: this },
+    function* (wait: DataWait, ref: Ref, { key, step }: Probe) {
+      if ((yield* Tx.attempt).reason === "retry") return yield* Effect.fail(changed)
+      if (!(yield* this.waits.has(wait))) return
+      const entry = yield* step
+      const { journal } = this.executions
+      const queue = this.executions.queue(ref[0])
+      const [job, isStored, { isPaused }] = yield* Effect.all(
+        [Effect.map(queue.get(ref[1]), Option.getOrUndefined), journal.has([...ref, "step", key]), queue.controls],
+        together
+      )
+      // If the job is due already, a signal, a time limit or an interrupt has come before this data. The step may no
+      // longer be wanted then, and only a run can decide that.
+      const isAsleep = job?.state === "delayed" && job.failure === undefined && Math.floor(job.readyMillis) > entry.at
+      if (!isAsleep || isStored || isPaused) return yield* Effect.fail(needsRun)
+      yield* Effect.all([journal.set([...ref, "step", key], entry), this.forget(wait), queue.retry(ref[1])])
+    }
+  )
 
   /**
    * Runs a probe until its wait is over, and returns whether the execution must still be woken. One change may concern
    * thousands of probes. All at once would block the process beyond its lease, so each attempt needs a permit.
    */
-  readonly #probe = Effect.fnUntraced(
+  private readonly probe = Effect.fnUntraced(
     { self: this },
     function* (wait: DataWait, ref: Ref, probe: Probe, permits: Semaphore.Semaphore) {
       const attempt = Effect.gen({ self: this }, function* () {
         const isIdle = Latch.makeUnsafe()
         const idle = () => void isIdle.openUnsafe()
-        const fiber = yield* Effect.forkChild(probe.transact(this.#commit(wait, ref, probe), idle), {
+        const fiber = yield* Effect.forkChild(probe.transact(this.commit(wait, ref, probe), idle), {
           startImmediately: true
         })
         fiber.addObserver(idle)
@@ -126,7 +129,7 @@ export class DataWaits {
     const { engine } = yield* Store
     const [slot, permits] = [engine.uniqueNumber(), Semaphore.makeUnsafe(concurrency)]
     let last: string | undefined
-    const stop = (watcher: string) => this.#watchers.modify(watcher, () => null)
+    const stop = (watcher: string) => this.watchers.modify(watcher, () => null)
     yield* Effect.addFinalizer(() => (last === undefined ? Effect.void : releaseInBackground(Store, stop(last))))
     /** Runs a transaction that suspends an execution, and then its probes. */
     return Effect.fnUntraced({ self: this }, function* <
@@ -134,12 +137,12 @@ export class DataWaits {
     >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
       const session = (yield* Sessions.current(Store)).id
       const wait: DataWait = [(last = `${session}/${slot}`), engine.uniqueNumber()]
-      const all = probes.map((probe) => this.#probe(wait, ref, probe, permits))
-      const wake = this.#wake(wait)
+      const all = probes.map((probe) => this.probe(wait, ref, probe, permits))
+      const wake = this.wake(wait)
       const watch = Effect.flatMap(all.length === 1 ? all[0]! : Effect.raceAllFirst(all), (mustWake) =>
         mustWake ? forever(wake) : Effect.void
       )
-      const list = Effect.all([this.#watchers.getOrSet(wait[0], () => session), this.#waits.set(wait, ref)], together)
+      const list = Effect.all([this.watchers.getOrSet(wait[0], () => session), this.waits.set(wait, ref)], together)
       // A commit that has failed may have taken effect. The execution would then wait without a probe.
       yield* Effect.onExit(Tx.transact(Effect.andThen(list, suspend(wait))), (exit) =>
         Exit.isSuccess(exit) ? Effect.asVoid(Effect.forkIn(watch, scope)) : releaseInBackground(Store, wake, exit)
@@ -149,7 +152,7 @@ export class DataWaits {
 
   /** Waits until a watcher has stopped or died, and wakes its executions. */
   readonly takeOver = Effect.gen({ self: this }, function* () {
-    const findDead = Effect.flatMap(this.#watchers.entries(), (all) =>
+    const findDead = Effect.flatMap(this.watchers.entries(), (all) =>
       Operation.make(Store, "workflow.watchers", (tx) => {
         tx.prefetch(
           all.flatMap(([, session]) => (session === null ? [] : [existsKey(session)])),
@@ -160,11 +163,11 @@ export class DataWaits {
     )
     const watcher = yield* Tx.transact(Effect.flatMap(findDead, (dead) => (dead ? Effect.succeed(dead) : Tx.retry)))
     const page = yield* Tx.transact(
-      Effect.tap(this.#waits.keys({ prefix: [watcher], limit: pageSize }), (keys) =>
-        keys.length === 0 ? this.#watchers.remove(watcher) : Effect.void
+      Effect.tap(this.waits.keys({ prefix: [watcher], limit: pageSize }), (keys) =>
+        keys.length === 0 ? this.watchers.remove(watcher) : Effect.void
       )
     )
-    yield* Effect.forEach(page, (wait) => this.#wake(wait), together)
+    yield* Effect.forEach(page, (wait) => this.wake(wait), together)
   })
 }
 

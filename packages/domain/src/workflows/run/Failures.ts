@@ -45,23 +45,23 @@ const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
 
 export class Failures {
   /** The failures, by the names that operators use for them. The latest comes last. */
-  readonly #all = new Map<string, Failed>()
+  private readonly all = new Map<string, Failed>()
 
   /** `inner` is the repair of what has failed inside a step or a race. */
   add(label: string, coroutine: Coroutine, cause: Cause.Cause<unknown>, inner?: Repair): void {
     const [name, forget] = [choiceOf(label), inner?.forget ?? []]
-    const earlier = this.#all.get(name)
+    const earlier = this.all.get(name)
     const others = Object.entries(inner?.choices ?? {}).filter(([, labels]) => !forget.includes(labels[0]!))
     for (const [other, labels] of others)
-      this.#all.set(other, { coroutine, labels: [...labels, label], errors: [], isFollowed: true, needsOperator: true })
+      this.all.set(other, { coroutine, labels: [...labels, label], errors: [], isFollowed: true, needsOperator: true })
     const labels = [label, ...forget, ...(earlier?.needsOperator === false ? earlier.labels : [])]
     const needsOperator = forget.length === 0 && others.length > 0
-    this.#all.delete(name)
-    this.#all.set(name, { coroutine, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
+    this.all.delete(name)
+    this.all.set(name, { coroutine, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
   }
 
   succeeded(label: string): void {
-    if (this.#all.size > 0) this.#all.delete(choiceOf(label))
+    if (this.all.size > 0) this.all.delete(choiceOf(label))
   }
 
   /** Notes that a coroutine asks for something. That follows all failures in the same code: the function, or one step. */
@@ -69,7 +69,7 @@ export class Failures {
     const [, name] = partsOf(label)
     // A backoff and a further attempt belong to their failure.
     if (name.includes(prefixes.retry)) return
-    for (const [choice, failed] of this.#all) {
+    for (const [choice, failed] of this.all) {
       if (!mayReactTo(failed, step) || choice === choiceOf(label)) continue
       failed.isFollowed = true
       failed.needsOperator ||= hasCompensation || (isWork(label) && !isTimer(name))
@@ -78,15 +78,15 @@ export class Failures {
 
   /** Returns the failures that a coroutine may know of. Those of its living siblings are not among them. */
   before({ ancestry }: Coroutine): Array<Failed> {
-    return [...this.#all.values()].filter(
+    return [...this.all.values()].filter(
       ({ coroutine }) => coroutine.fiber.pollUnsafe() ?? ancestry.includes(coroutine)
     )
   }
 
   /** Takes out the failures inside the step or race with this path, or else all. Returns the repair of its `cause`. */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
-    const inside = [...this.#all].filter(([, { coroutine }]) => outer.every((part, i) => coroutine.path[i] === part))
-    for (const [name] of inside) this.#all.delete(name)
+    const inside = [...this.all].filter(([, { coroutine }]) => outer.every((part, i) => coroutine.path[i] === part))
+    for (const [name] of inside) this.all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
     // An error identifies a failure only if no other step has failed with the same value, such as an equal string.
     const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1

@@ -41,16 +41,16 @@ const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<stri
 }
 
 export class History {
-  readonly #events: Array<StoredEvent> = []
-  readonly #byId = new Map<string, StoredEvent>()
-  readonly #asked = new Map<string, StoredEvent>()
+  private readonly events: Array<StoredEvent> = []
+  private readonly byId = new Map<string, StoredEvent>()
+  private readonly asked = new Map<string, StoredEvent>()
   /** By the id of a race or a step. */
-  readonly #inside = new Map<string, Array<StoredEvent>>()
-  readonly #given = new Set<string>()
-  readonly #counts = new Map<string, number>()
-  #next = 0
+  private readonly inside = new Map<string, Array<StoredEvent>>()
+  private readonly given = new Set<string>()
+  private readonly counts = new Map<string, number>()
+  private nextPosition = 0
   /** The position of the last event that this run has taken. `Infinity` once it has added one. */
-  #lastPosition = -1
+  private lastPosition = -1
 
   constructor(stored: Iterable<HistoryEvent>) {
     let events: Array<HistoryEvent> = []
@@ -58,45 +58,45 @@ export class History {
       if (event[0] === "forgotten") events = without(events, event[1])
       else events.push(event)
     }
-    for (const [how, path] of events) if (how !== "forgotten") this.#add(how, path)
+    for (const [how, path] of events) if (how !== "forgotten") this.add(how, path)
   }
 
-  #add(how: StoredEvent["how"], path: Path): void {
+  private add(how: StoredEvent["how"], path: Path): void {
     const state = isInsideStep(path) ? "passed" : "pending"
-    const event: StoredEvent = { id: idOf(path), path, how, position: this.#events.length, state }
+    const event: StoredEvent = { id: idOf(path), path, how, position: this.events.length, state }
     // A wait may have two stored events, if new code has needed a wait that old code had dropped. The later event
     // counts.
-    const byId = how === "asked" ? this.#asked : this.#byId
+    const byId = how === "asked" ? this.asked : this.byId
     const replaced = byId.get(event.id)
     if (replaced !== undefined) replaced.state = "taken"
-    this.#events.push(event)
+    this.events.push(event)
     byId.set(event.id, event)
-    if (gives(how)) this.#given.add(labelIn(path.at(-1)!))
+    if (gives(how)) this.given.add(labelIn(path.at(-1)!))
     for (let depth = 1; depth < path.length; depth++) {
       const outer = idOf(path.slice(0, depth))
-      if (this.#inside.get(outer)?.push(event) === undefined) this.#inside.set(outer, [event])
+      if (this.inside.get(outer)?.push(event) === undefined) this.inside.set(outer, [event])
     }
   }
 
   /** Names the next wait with this label. Several coroutines or attempts may wait for one signal. */
   newPath(around: Path, label: string): Path {
     const key = idOf([...around, label])
-    const count = (this.#counts.get(key) ?? 0) + 1
-    this.#counts.set(key, count)
+    const count = (this.counts.get(key) ?? 0) + 1
+    this.counts.set(key, count)
     return [...around, `${label}#${count}`]
   }
 
   /** Returns the stored event of a wait, unless this run has taken it. */
   eventOf(id: string): StoredEvent | undefined {
-    const event = this.#byId.get(id)
+    const event = this.byId.get(id)
     return event?.state === "taken" ? undefined : event
   }
 
   /** Notes that a wait has begun, and returns whether the history has it at this place. */
   noteAsked(id: string): boolean {
-    const event = this.#asked.get(id)
+    const event = this.asked.get(id)
     if (event !== undefined) event.state = "taken"
-    return event === undefined ? this.#byId.has(id) : event.position > this.#lastPosition
+    return event === undefined ? this.byId.has(id) : event.position > this.lastPosition
   }
 
   /**
@@ -108,8 +108,8 @@ export class History {
     if (stored !== undefined) stored.state = "taken"
     if (stored === undefined && !needsEvent) return false
     if (isInsideStep(path)) return stored === undefined
-    const isInOrder = stored !== undefined && stored.position > this.#lastPosition
-    this.#lastPosition = isInOrder ? stored.position : Infinity
+    const isInOrder = stored !== undefined && stored.position > this.lastPosition
+    this.lastPosition = isInOrder ? stored.position : Infinity
     return !isInOrder
   }
 
@@ -120,24 +120,23 @@ export class History {
 
   /** The first pending event. The replay is over if there is none. */
   get next(): StoredEvent | undefined {
-    while (this.#next < this.#events.length && this.#events[this.#next]!.state !== "pending") this.#next++
-    return this.#events[this.#next]
+    while (this.nextPosition < this.events.length && this.events[this.nextPosition]!.state !== "pending")
+      this.nextPosition++
+    return this.events[this.nextPosition]
   }
 
   hasEventsInside(id: string): boolean {
-    return this.#inside.has(id)
+    return this.inside.has(id)
   }
 
   /** Returns the labels of what earlier runs have given inside a race or a step, ever or after the last event taken. */
   givenInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
-    const events = (this.#inside.get(id) ?? []).filter(
-      ({ position }) => when === "ever" || position > this.#lastPosition
-    )
+    const events = (this.inside.get(id) ?? []).filter(({ position }) => when === "ever" || position > this.lastPosition)
     return events.flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
   }
 
   passInside(id: string): void {
-    for (const event of this.#inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
+    for (const event of this.inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
   }
 
   /** Gives up on the events before a position, because today's code does not ask for them. */
@@ -147,11 +146,11 @@ export class History {
   }
 
   noteGiven(label: string): void {
-    this.#given.add(label)
+    this.given.add(label)
   }
 
   /** Whether this run or an earlier one has given this outcome to any wait. */
   wasGiven(label: string): boolean {
-    return this.#given.has(label)
+    return this.given.has(label)
   }
 }

@@ -10,15 +10,15 @@ import type { RunState } from "./RunState.ts"
 import { isCancelled, type Request } from "./Wait.ts"
 
 export class OwnedWork {
-  readonly #run: RunState
+  private readonly run: RunState
   /** For each child, how many living coroutines have started it without waiting. */
-  readonly #holders = new Map<string, number>()
-  readonly #releasedByFailure = new Set<string>()
+  private readonly holders = new Map<string, number>()
+  private readonly releasedByFailure = new Set<string>()
   /** The items that coroutines have offered, by the names of the signals that they will wait for. */
   readonly offers = new Map<string, Request>()
 
   constructor(run: RunState) {
-    this.#run = run
+    this.run = run
   }
 
   /**
@@ -29,57 +29,57 @@ export class OwnedWork {
    * - `stopped`: the work has ended without an outcome, and can be started anew.
    */
   stateOf(name: string): Owned["state"] | undefined {
-    const { journal } = this.#run
+    const { journal } = this.run
     return journal.has("signal", name) ? undefined : journal.get("owned", name)?.value.state
   }
 
   namesIn(...states: ReadonlyArray<Owned["state"] | undefined>): Array<string> {
-    return [...this.#run.journal.all("owned").keys()].filter((name) => states.includes(this.stateOf(name)))
+    return [...this.run.journal.all("owned").keys()].filter((name) => states.includes(this.stateOf(name)))
   }
 
-  #set(name: string, state: Owned["state"]): void {
-    const { journal } = this.#run
+  private set(name: string, state: Owned["state"]): void {
+    const { journal } = this.run
     const entry = journal.get("owned", name)!
     journal.put("owned", name, { ...entry, value: { ...entry.value, state } }, "beforeWork")
   }
 
   /** Lets a child live as long as a coroutine, and then as long as the coroutine around it. */
   hold(coroutine: Coroutine, name: string): void {
-    this.#holders.set(name, (this.#holders.get(name) ?? 0) + 1)
+    this.holders.set(name, (this.holders.get(name) ?? 0) + 1)
     coroutine.children.push(name)
     coroutine.replayRaces()
   }
 
   /** Takes its children from the coroutine of a step that has ended, and returns their names. They go on. */
   takeFrom(coroutine: Coroutine): ReadonlyArray<string> {
-    for (const name of coroutine.children) this.#holders.set(name, this.#holders.get(name)! - 1)
+    for (const name of coroutine.children) this.holders.set(name, this.holders.get(name)! - 1)
     return coroutine.children.splice(0)
   }
 
   /** Called with the children that an interrupted fiber had started. Releases those that nothing else needs. */
   orphan(names: ReadonlyArray<string>): void {
-    const { coroutines, history, state } = this.#run
+    const { coroutines, history, state } = this.run
     for (const name of names) {
-      this.#holders.set(name, this.#holders.get(name)! - 1)
+      this.holders.set(name, this.holders.get(name)! - 1)
       // In a replay, the child may have been started anew since.
       if (state._tag !== "closed" && history.next === undefined) this.release(name, coroutines.reason)
     }
   }
 
   isNeeded(name: string): boolean {
-    if ((this.#holders.get(name) ?? 0) > 0) return true
-    for (const wait of this.#run.waits.values()) if (wait.name === name && !isCancelled(wait)) return true
+    if ((this.holders.get(name) ?? 0) > 0) return true
+    for (const wait of this.run.waits.values()) if (wait.name === name && !isCancelled(wait)) return true
     return false
   }
 
   release(name: string, reason?: Interruption): void {
     if (this.stateOf(name) !== "running" || this.isNeeded(name)) return
-    this.#set(name, "released")
-    if (reason === "failed") this.#releasedByFailure.add(name)
+    this.set(name, "released")
+    if (reason === "failed") this.releasedByFailure.add(name)
   }
 
   releaseAll(): void {
-    for (const name of this.namesIn("running")) this.#set(name, "released")
+    for (const name of this.namesIn("running")) this.set(name, "released")
   }
 
   /**
@@ -87,12 +87,12 @@ export class OwnedWork {
    * work.
    */
   keepDespiteFailure(): void {
-    for (const name of this.#releasedByFailure) if (this.stateOf(name) === "released") this.#set(name, "running")
+    for (const name of this.releasedByFailure) if (this.stateOf(name) === "released") this.set(name, "running")
   }
 
   /** Returns whether a signal only confirms that a child has stopped. That is no outcome, so the child can start anew. */
   endsStop(name: string, { value }: Entry): boolean {
-    if (this.stateOf(name) === "stopping" && resultOf(value).outcome === "interrupted") this.#set(name, "stopped")
+    if (this.stateOf(name) === "stopping" && resultOf(value).outcome === "interrupted") this.set(name, "stopped")
     return this.stateOf(name) === "stopped"
   }
 }

@@ -5,22 +5,22 @@
  * the second wait. Parallel coroutines may each receive a signal once, and so may each attempt of a retry.
  */
 export class ReceivedSignals {
-  readonly #outer: ReceivedSignals | undefined
+  private readonly outer: ReceivedSignals | undefined
   /** How many the outer coroutine had when this one began. Later ones have come side by side with this coroutine. */
-  readonly #inherited: number
+  private readonly inherited: number
   /**
    * The order in which the signals were received. The key is the attempt of `Activity.retry`, and the signal's label.
    */
-  readonly #positions = new Map<string, number>()
+  private readonly positions = new Map<string, number>()
 
   constructor(outer: ReceivedSignals | undefined) {
-    this.#outer = outer
-    this.#inherited = outer === undefined ? 0 : outer.#positions.size
+    this.outer = outer
+    this.inherited = outer === undefined ? 0 : outer.positions.size
   }
 
   has(label: string, attempt: number, before = Infinity): boolean {
-    const position = this.#positions.get(`${attempt} ${label}`) ?? Infinity
-    return position < before || this.#outer?.has(label, attempt, this.#inherited) === true
+    const position = this.positions.get(`${attempt} ${label}`) ?? Infinity
+    return position < before || this.outer?.has(label, attempt, this.inherited) === true
   }
 
   /**
@@ -28,15 +28,15 @@ export class ReceivedSignals {
    * attempt 1 again, and must not receive the signal a second time.
    */
   add(label: string, attempt: number): void {
-    for (let each = attempt; each > 0 && !this.#positions.has(`${each} ${label}`); each--)
-      this.#positions.set(`${each} ${label}`, this.#positions.size)
+    for (let each = attempt; each > 0 && !this.positions.has(`${each} ${label}`); each--)
+      this.positions.set(`${each} ${label}`, this.positions.size)
   }
 
   /** Leaves the signals of a coroutine that has ended to the coroutine around it. */
   passOn(): void {
-    const outer = this.#outer
+    const outer = this.outer
     if (outer === undefined) return
-    for (const key of this.#positions.keys())
-      if (!outer.#positions.has(key)) outer.#positions.set(key, outer.#positions.size)
+    for (const key of this.positions.keys())
+      if (!outer.positions.has(key)) outer.positions.set(key, outer.positions.size)
   }
 }

@@ -31,9 +31,9 @@ type Run = RunState & { readonly compensationLog: CompensationLog; readonly owne
 const maxChanges = 200
 
 export class RunStorage {
-  readonly #run: Run
-  readonly #limit = new StepLimit(maxChanges)
-  #hasAdvanced = false
+  private readonly run: Run
+  private readonly limit = new StepLimit(maxChanges)
+  private hasAdvanced = false
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -49,7 +49,7 @@ export class RunStorage {
   knownMillis = 0
 
   constructor(run: Run) {
-    this.#run = run
+    this.run = run
   }
 
   /**
@@ -58,13 +58,13 @@ export class RunStorage {
    */
   explain<E>(error: E): E | WorkflowFailed {
     if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
-    const message = `${this.#run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
+    const message = `${this.run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
     return new WorkflowFailed({ message })
   }
 
   /** Takes the entries that the inbox had after the store's time `millis`. */
   receive(entries: Stored, millis: number): void {
-    const run = this.#run
+    const run = this.run
     this.knownMillis = Math.max(this.knownMillis, millis)
     for (const [[, , kind, name], entry] of entries) {
       if (run.journal.isTakenFromInbox(kind, name)) continue
@@ -73,31 +73,31 @@ export class RunStorage {
     }
   }
 
-  readonly readInbox = Effect.gen(() => this.#readInbox());
+  readonly readInbox = Effect.gen(() => this.readInboxSteps());
 
-  *#readInbox() {
-    const { executions, store } = this.#run.shared
+  private *readInboxSteps() {
+    const { executions, store } = this.run.shared
     if (this.inbox !== "watched") this.inbox = "read"
     const millis = yield* now
-    this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.#run.ref)), isOutage), millis)
+    this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.run.ref)), isOutage), millis)
   }
 
   /** Waits until the inbox has a new entry, and tells the run. The run then meets any error by its own read. */
   readonly watchInbox = Effect.gen({ self: this }, function* () {
-    const { journal, ref, shared } = this.#run
+    const { journal, ref, shared } = this.run
     const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
       Tx.check(keys.some(([, , kind, name]) => !journal.isTakenFromInbox(kind, name)))
     )
     yield* Effect.ignore(patiently(Store, Tx.transact(hasNews)))
     this.inbox = "hasNews"
-    this.#run.changed()
+    this.run.changed()
   })
 
   /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
-  readonly fence = Effect.gen(() => this.#fence());
+  readonly fence = Effect.gen(() => this.fenceSteps());
 
-  *#fence() {
-    const { job, journal, ref, shared } = this.#run
+  private *fenceSteps() {
+    const { job, journal, ref, shared } = this.run
     // Both reads are usually in the cache, so fibers for them would gain nothing.
     yield* job.check
     const isNew = !journal.has("interrupt") && (yield* shared.executions.inbox.has([...ref, "interrupt", ""]))
@@ -107,7 +107,7 @@ export class RunStorage {
 
   /** Adds an entry to the journal, in the current transaction. */
   record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
-    const { journal, ref, shared } = this.#run
+    const { journal, ref, shared } = this.run
     const learn = Effect.sync(() => journal.learn(kind, name, entry))
     return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
   }
@@ -117,23 +117,23 @@ export class RunStorage {
    * is dead in the end. A long execution that still completes steps should not die that way, and a checkpoint resets
    * the count.
    */
-  readonly noteProgress = Effect.gen(() => this.#noteProgress());
+  readonly noteProgress = Effect.gen(() => this.noteProgressSteps());
 
-  *#noteProgress() {
-    const { job, journal } = this.#run
-    if (job.attempts === 1 || this.#hasAdvanced) return
+  private *noteProgressSteps() {
+    const { job, journal } = this.run
+    if (job.attempts === 1 || this.hasAdvanced) return
     yield* job.saveCheckpoint(journal.size)
-    yield* Tx.onCommit(Effect.sync(() => void (this.#hasAdvanced = true)))
+    yield* Tx.onCommit(Effect.sync(() => void (this.hasAdvanced = true)))
   }
 
   get unsaved(): ReadonlyArray<Change> {
-    this.#run.compensationLog.countUnnamed()
-    return this.#run.journal.unsaved(this.#run.nowMillis)
+    this.run.compensationLog.countUnnamed()
+    return this.run.journal.unsaved(this.run.nowMillis)
   }
 
   /** The parts of the next commit that stop what is released. */
-  get #stops(): ReadonlyArray<Command> {
-    const { journal, owned, ref, shared } = this.#run
+  private get stops(): ReadonlyArray<Command> {
+    const { journal, owned, ref, shared } = this.run
     return owned.namesIn("released").map((name) => {
       const entry = journal.get("owned", name)!
       return Effect.flatMap(shared.executions.release(ref, name, entry.value), (state) =>
@@ -145,23 +145,23 @@ export class RunStorage {
   /** Whether the changes are few and small enough to join a commit that can't be divided. */
   get fitsAnyCommit(): boolean {
     const { unsaved } = this
-    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.#stops.length === 0
+    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.stops.length === 0
   }
 
   /** Writes changes in the current transaction. */
   write(changes: ReadonlyArray<Change>): Command {
-    const { journal, ref, shared } = this.#run
+    const { journal, ref, shared } = this.run
     if (changes.length === 0) return Effect.void
     return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
   }
 
   /** Commits exactly once. It waits for the end of an outage, to keep finished work. */
-  #commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+  private commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
     if (this.inbox === "read") this.inbox = "unknown"
-    return patiently(Store, Tx.transact(Effect.gen(() => this.#commitBody(changes, commands))))
+    return patiently(Store, Tx.transact(Effect.gen(() => this.commitBody(changes, commands))))
   }
 
-  *#commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+  private *commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
     yield* this.fence
     yield* this.write(changes)
     if (commands.length > 0) yield* Effect.all(commands, together)
@@ -170,18 +170,18 @@ export class RunStorage {
 
   /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
   save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, JobLost | StoreError | WorkflowFailed, Store> {
-    const [changes, commands] = [[...this.unsaved], [...this.#stops, ...starts]]
+    const [changes, commands] = [[...this.unsaved], [...this.stops, ...starts]]
     const saveSome = (limit: number) => {
       const some = changes.slice(0, limit)
       const next = commands.slice(0, limit - some.length)
-      return Effect.map(this.#commit(some, next), () => {
+      return Effect.map(this.commit(some, next), () => {
         changes.splice(0, some.length)
         commands.splice(0, next.length)
       })
     }
     const saveAll = Effect.whileLoop({
       while: () => changes.length + commands.length > 0,
-      body: () => this.#limit.run(saveSome),
+      body: () => this.limit.run(saveSome),
       step: constVoid
     })
     return Effect.mapError(saveAll, (error) => this.explain(error))

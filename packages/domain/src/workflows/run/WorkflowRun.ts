@@ -77,7 +77,7 @@ export class WorkflowRun implements RunState {
   readonly coroutines: Coroutines = new Coroutines({
     changed: () => this.changed(),
     compensationsAround: (coroutine) => this.compensationLog.around(coroutine),
-    joins: (coroutine, others) => this.#checkJoin(coroutine, others),
+    joins: (coroutine, others) => this.checkJoin(coroutine, others),
     orphaned: (children) => this.owned.orphan(children)
   })
   state: State
@@ -94,8 +94,8 @@ export class WorkflowRun implements RunState {
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
-  #lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined }
-  #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
+  private lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined }
+  private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
     shared: Shared,
@@ -114,7 +114,7 @@ export class WorkflowRun implements RunState {
     this.history = new History(journal.events)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
-    this.#lastEvent = { millis: nowMillis }
+    this.lastEvent = { millis: nowMillis }
     for (const [name, { at, value }] of journal.all("begun"))
       if (value === "waiting") this.resumed.set(name, { cameMillis: at, givenMillis: nowMillis })
   }
@@ -132,20 +132,20 @@ export class WorkflowRun implements RunState {
   }
 
   get lastEventMillis(): number {
-    return this.#lastEvent.millis
+    return this.lastEvent.millis
   }
 
   /** Wakes the run, after the present fiber has gone as far as it can. */
   changed(): void {
-    const sleeper = this.#sleeper
-    this.#sleeper = undefined
+    const sleeper = this.sleeper
+    this.sleeper = undefined
     sleeper?.dispatcher.scheduleTask(() => sleeper.latch.openUnsafe(), 0)
   }
 
   /** Returns an effect that waits for the first change after this call, but at most `millis`. It says whether one came. */
   nextChange({ currentDispatcher: dispatcher }: AnyFiber, millis = Infinity): Effect.Effect<boolean> {
-    this.#sleeper = { latch: Latch.makeUnsafe(), dispatcher }
-    const change = Effect.as(this.#sleeper.latch.await, true)
+    this.sleeper = { latch: Latch.makeUnsafe(), dispatcher }
+    const change = Effect.as(this.sleeper.latch.await, true)
     return millis === Infinity ? change : Effect.map(Effect.timeoutOption(change, Math.max(1, millis)), Option.isSome)
   }
 
@@ -157,12 +157,12 @@ export class WorkflowRun implements RunState {
    */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
     return Effect.suspend(() => {
-      this.#break(cause)
+      this.break(cause)
       return suspendFiber
     })
   }
 
-  #break(cause: Cause.Cause<unknown>): void {
+  private break(cause: Cause.Cause<unknown>): void {
     if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
     this.changed()
   }
@@ -170,26 +170,26 @@ export class WorkflowRun implements RunState {
   /** Stops the execution as failed, and returns why. After an interrupt, the caller only gets that as an error. */
   refuse(text: string): string {
     const message = `${this.label} has failed, and waits to be resumed or interrupted. ${text}`
-    if (!this.#mustEnd) this.#break(Cause.fail(new WorkflowFailed({ message })))
+    if (!this.mustEnd) this.break(Cause.fail(new WorkflowFailed({ message })))
     return text
   }
 
-  get #mustEnd(): boolean {
+  private get mustEnd(): boolean {
     return this.journal.has("interrupt") && this.state._tag !== "finalizing"
   }
 
-  readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.#mustEnd)
+  readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.mustEnd)
 
   /**
    * The compensation log lists the steps of a fork only if the fork began inside `withCompensation`. If only its join
    * is inside, a failure during the join would leave them done. They may have begun by now, so the execution stalls
    * instead of failing.
    */
-  #checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
+  private checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
     const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
     if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
     const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
-    this.#break(Cause.fail(new Error(text)))
+    this.break(Cause.fail(new Error(text)))
   }
 
   /** Runs a part of the engine for a coroutine. The engine's interface has no errors, so an error ends the run. */
@@ -234,7 +234,7 @@ export class WorkflowRun implements RunState {
       const compensations = owesNothing ? [] : this.compensationLog.around(coroutine)
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
-        const wait = this.#add(request, { coroutine, compensations, resume }, path)
+        const wait = this.add(request, { coroutine, compensations, resume }, path)
         return Effect.callback<void>((dropped) => {
           if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
           wait.interruption = this.coroutines.reason
@@ -251,7 +251,15 @@ export class WorkflowRun implements RunState {
    * Counts a wait, and says why a person must mend the code before it can end, if so. A job keeps only 500 characters of its
    * failure, so these texts must stay short.
    */
-  #faultOf({ attempt, coroutine: { signals, step }, compensations, id, kind, label, name }: Wait): string | undefined {
+  private faultOf({
+    attempt,
+    coroutine: { signals, step },
+    compensations,
+    id,
+    kind,
+    label,
+    name
+  }: Wait): string | undefined {
     if (step !== undefined && compensations.length > 0)
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
@@ -269,7 +277,7 @@ export class WorkflowRun implements RunState {
     return `It comes to ${describe(label)} ${often}, and would get the first outcome again. To share that, ${once}. Else add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry by Activity.retry. Deploy, and resume`
   }
 
-  #add(
+  private add(
     { kind, name, work }: Request,
     { coroutine, compensations, resume }: Pick<Wait, "coroutine" | "compensations" | "resume">,
     given: Path | undefined
@@ -287,7 +295,7 @@ export class WorkflowRun implements RunState {
       label,
       path,
       id: idOf(path),
-      headStart: this.#lastEvent.headStart,
+      headStart: this.lastEvent.headStart,
       attempt: coroutine.fiber.getRef(CurrentAttempt),
       state: { _tag: "idle" },
       holds: undefined,
@@ -296,7 +304,7 @@ export class WorkflowRun implements RunState {
       innerWaits: 0,
       interruption: undefined
     }
-    const fault = this.#faultOf(wait)
+    const fault = this.faultOf(wait)
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     const isNew = !this.history.noteAsked(wait.id)
@@ -311,10 +319,10 @@ export class WorkflowRun implements RunState {
 
   /** Like `ask`, and decodes the outcome. The first run decodes, too, so that it sees what each replay will. */
   outcome(request: Request, schemas: Schemas, path?: Path): Effect.Effect<Exit.Exit<any, any>> {
-    return Effect.gen(() => this.#outcome(request, schemas, path))
+    return Effect.gen(() => this.outcomeSteps(request, schemas, path))
   }
 
-  *#outcome(request: Request, schemas: Schemas, path: Path | undefined) {
+  private *outcomeSteps(request: Request, schemas: Schemas, path: Path | undefined) {
     const { kind, name } = request
     const label = labelOf(kind, name)
     const entry = yield* this.ask(request, path)
@@ -350,13 +358,13 @@ export class WorkflowRun implements RunState {
       this.journal.addEvent([how, path], urgency === "never" ? "later" : urgency)
   }
 
-  #remove(wait: Wait, headStart: HeadStart | undefined): void {
+  private remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
     // A replay enters no finished step or race, so only the history knows which signals have come there.
     for (const label of this.history.givenInside(wait.id))
       if (!isWork(label)) wait.coroutine.signals.add(label, wait.attempt)
     if (wait.coroutine.step !== undefined) wait.coroutine.step.innerWaits--
-    this.#lastEvent = { millis: this.nowMillis, headStart }
+    this.lastEvent = { millis: this.nowMillis, headStart }
     this.coroutines.reason = wait.interruption ?? "lost"
     this.coroutines.hasReturned = false
   }
@@ -373,7 +381,7 @@ export class WorkflowRun implements RunState {
     const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
     this.noteEvent(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
-    this.#remove(wait, isTimer(name) ? undefined : headStart)
+    this.remove(wait, isTimer(name) ? undefined : headStart)
     if (!isWork(label)) coroutine.signals.add(label, wait.attempt)
     if (!isFailure(entry)) for (const { labels } of compensations) labels.add(label)
     for (const child of entry.children ?? []) this.owned.hold(coroutine, child)
@@ -383,7 +391,7 @@ export class WorkflowRun implements RunState {
   /** Lets the function pass a step without a result, which does not run. */
   skip(wait: Wait): void {
     this.skipped.push(wait.label)
-    this.#remove(wait, undefined)
+    this.remove(wait, undefined)
     for (const compensation of wait.compensations) compensation.hasSkipped = true
     wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
   }
@@ -403,7 +411,7 @@ export class WorkflowRun implements RunState {
   drop(wait: Wait, isLogged: boolean): void {
     const isNew = this.history.eventOf(wait.id) === undefined
     this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
-    this.#remove(wait, this.#lastEvent.headStart)
+    this.remove(wait, this.lastEvent.headStart)
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
@@ -428,9 +436,9 @@ export class WorkflowRun implements RunState {
   }
 
   /** Interrupts all coroutines, and waits for their ends. Steps end first, because they may use the function's resources. */
-  readonly close: Effect.Effect<void> = Effect.gen(() => this.#close());
+  readonly close: Effect.Effect<void> = Effect.gen(() => this.closeSteps());
 
-  *#close() {
+  private *closeSteps() {
     if (this.state._tag !== "closed") this.state = { _tag: "closed" }
     const waits = [...this.waits.values()]
     this.waits.clear()

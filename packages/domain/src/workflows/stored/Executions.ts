@@ -100,9 +100,9 @@ export class Executions {
   readonly results: DMap.DMap<Ref, Entry>
   /** The executions that have a result, in the order in which they expire. */
   readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
-  readonly #queues = new Map<string, Queue>()
-  readonly #itemQueues = new Map<string, ItemQueue>()
-  readonly #limits: Limits
+  private readonly queues = new Map<string, Queue>()
+  private readonly itemQueues = new Map<string, ItemQueue>()
+  private readonly limits: Limits
 
   constructor(name: string, limits: Limits = {}) {
     const { Finite, String, Tuple } = Schema
@@ -113,15 +113,15 @@ export class Executions {
     this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
     this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
     this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
-    this.#limits = limits
+    this.limits = limits
   }
 
   queue(workflow: string): Queue {
-    let queue = this.#queues.get(workflow)
+    let queue = this.queues.get(workflow)
     if (queue === undefined) {
       // An operator may cancel the job. It is kept then, so that the execution shows as failed and can be resumed.
-      const options = { ...this.#limits, value: Suspension, checkpoint: Schema.Int, retry, keepCancelled: Infinity }
-      this.#queues.set(workflow, (queue = withoutInbox(DJobs.make(`${this.name}/runs/${workflow}`, options))))
+      const options = { ...this.limits, value: Suspension, checkpoint: Schema.Int, retry, keepCancelled: Infinity }
+      this.queues.set(workflow, (queue = withoutInbox(DJobs.make(`${this.name}/runs/${workflow}`, options))))
     }
     return queue
   }
@@ -132,9 +132,9 @@ export class Executions {
     return Effect.all({ job, result: Effect.map(this.results.get(ref), Option.getOrUndefined) }, together)
   }
 
-  #itemQueue(name: string): ItemQueue {
-    let queue = this.#itemQueues.get(name)
-    if (queue === undefined) this.#itemQueues.set(name, (queue = itemQueue(name)))
+  private itemQueue(name: string): ItemQueue {
+    let queue = this.itemQueues.get(name)
+    if (queue === undefined) this.itemQueues.set(name, (queue = itemQueue(name)))
     return queue
   }
 
@@ -169,7 +169,7 @@ export class Executions {
     return Effect.map(this.entry(ref, "parents"), (entry): Parents => entry?.value ?? { all: [] })
   }
 
-  #setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
+  private setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
     const value: Parents = { all, ...(owner && { owner }) }
     return Effect.flatMap(now, (at) => this.journal.set([...ref, "parents", ""], { at, value }))
   }
@@ -199,22 +199,22 @@ export class Executions {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
-      if (result !== undefined && earlier) yield* this.#reopen(ref, payload, result, earlier)
+      if (result !== undefined && earlier) yield* this.reopen(ref, payload, result, earlier)
       // This parent has never started the child. So the result belongs to the child of an earlier execution with the
       // parent's key, and is deleted.
       else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
-      if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
-      if (yield* this.#isAbove(ref, parent)) {
+      if (yield* this.start(ref, payload)) return yield* Effect.as(this.setParents(ref, [parent], parent), undefined)
+      if (yield* this.isAbove(ref, parent)) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
-      yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+      yield* this.setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
       return undefined
     }
   )
 
   /** Takes back the end of a child. Its next run does the rest. A success is forgotten only if the parent has undone it. */
-  readonly #reopen = Effect.fnUntraced(
+  private readonly reopen = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
       const [at, round] = [yield* now, yield* this.entry(ref, "round")]
@@ -228,7 +228,7 @@ export class Executions {
   )
 
   /** Whether `ref` is `other`, or one of its ancestors. */
-  readonly #isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {
+  private readonly isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {
     const seen = [other]
     for (const each of seen) {
       if (isSameRef(each, ref)) return true
@@ -241,7 +241,7 @@ export class Executions {
   /** Lets an execution outlive its parents. */
   disown(ref: Ref) {
     return Effect.flatMap(this.parents(ref), ({ all, owner }) =>
-      owner ? this.#setParents(ref, all, undefined) : Effect.void
+      owner ? this.setParents(ref, all, undefined) : Effect.void
     )
   }
 
@@ -249,7 +249,7 @@ export class Executions {
   readonly release = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string, owned: Owned) {
     if (yield* this.inbox.has([...ref, "signal", name])) return "stopping"
     if ("item" in owned) {
-      const [queue, id] = [this.#itemQueue(owned.item[0]), owned.item[1]]
+      const [queue, id] = [this.itemQueue(owned.item[0]), owned.item[1]]
       const job = Option.getOrUndefined(yield* queue.get(id))
       // An item that has begun may have taken effect, so it runs to its end.
       const hasBegun = job !== undefined && (job.attempts > 0 || job.checkpoint !== undefined)
@@ -262,16 +262,16 @@ export class Executions {
     if (isSameRef(owner, ref) && others.length === 0)
       return (yield* this.resume(owned.child, "safe")) ? "stopping" : "stopped"
     if (others.length < all.length)
-      yield* this.#setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
+      yield* this.setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
     return "stopped"
   })
 
   isInterrupted(ref: Ref) {
-    return this.#has([...ref, "interrupt", ""])
+    return this.has([...ref, "interrupt", ""])
   }
 
   /** Whether the journal or the inbox has an entry. */
-  #has(key: Key) {
+  private has(key: Key) {
     return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
   }
 
@@ -287,7 +287,7 @@ export class Executions {
     function* (ref: Ref, name: string, value: Schema.Json, earlyMillis?: number) {
       const key = [...ref, "signal", name] as const
       const queue = this.queue(ref[0])
-      const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.#has(key)], together)
+      const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.has(key)], together)
       if (isKnown) return
       const entry = { at: yield* now, value }
       if (Option.isSome(job)) {
@@ -318,7 +318,7 @@ export class Executions {
     if (result !== undefined || !(yield* this.journal.has([...ref, "start", ""]))) return false
     for (const name of interrupt === undefined ? [] : interrupt === "safe" ? [""] : ["", "unsafe"]) {
       const key = [...ref, "interrupt", name] as const
-      if (!(yield* this.#has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
+      if (!(yield* this.has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
     }
     if (interrupt === "unsafe" && job?.state === "active") yield* this.queue(workflow).cancel(id)
     const value = Option.getOrElse(job?.value ?? Option.none(), () => ({}))
@@ -354,7 +354,7 @@ export class Executions {
     for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
       // The cast is right, because the kind of an entry says what it has.
       const owned = Option.getOrThrow(entry).value as Owned
-      if ("item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
+      if ("item" in owned) yield* this.itemQueue(owned.item[0]).remove(owned.item[1])
     }
     const isMore = keys.length === maxDeleted || unread.length === maxDeleted
     // Its owner must recognize a child until that is gone, and must not start it again with a part of its journal.

@@ -35,12 +35,12 @@ const bytesOf = (entry: Entry | undefined): number => {
 }
 
 export class Journal {
-  readonly #kinds = new Map<Kind, Map<string, Entry>>()
-  readonly #unsaved = new Map<string, Change>()
-  readonly #urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
-  #newEvents: Array<HistoryEvent> = []
-  #eventsUrgency: Urgency = "later"
-  #bytes = 0
+  private readonly kinds = new Map<Kind, Map<string, Entry>>()
+  private readonly unsavedChanges = new Map<string, Change>()
+  private readonly urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
+  private newEvents: Array<HistoryEvent> = []
+  private eventsUrgency: Urgency = "later"
+  private ownBytes = 0
 
   constructor(stored: Stored) {
     for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
@@ -49,7 +49,7 @@ export class Journal {
   /** Returns the entries of a kind by their names. */
   all<K extends Kind>(kind: K): ReadonlyMap<string, Entry<K>> {
     // The cast is right, because the kind of an entry says what it has.
-    return (this.#kinds.get(kind) ?? noEntries) as ReadonlyMap<string, Entry<K>>
+    return (this.kinds.get(kind) ?? noEntries) as ReadonlyMap<string, Entry<K>>
   }
 
   get<K extends Kind>(kind: K, name = ""): Entry<K> | undefined {
@@ -66,12 +66,12 @@ export class Journal {
 
   /** The size of all entries as JSON. */
   get bytes(): number {
-    return this.#bytes
+    return this.ownBytes
   }
 
   get events(): ReadonlyArray<HistoryEvent> {
     const parts = this.all("events")
-    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.#newEvents]
+    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.newEvents]
   }
 
   /** For each event, the labels of its wait and of the races and steps around that. */
@@ -81,42 +81,42 @@ export class Journal {
 
   /** Takes an entry that the store has. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
-    this.#bytes += bytesOf(entry) - bytesOf(this.get(kind, name))
-    if (entry === undefined) this.#kinds.get(kind)?.delete(name)
-    else this.#kinds.set(kind, (this.#kinds.get(kind) ?? new Map()).set(name, entry))
+    this.ownBytes += bytesOf(entry) - bytesOf(this.get(kind, name))
+    if (entry === undefined) this.kinds.get(kind)?.delete(name)
+    else this.kinds.set(kind, (this.kinds.get(kind) ?? new Map()).set(name, entry))
   }
 
   put<K extends Kind>(kind: K, name: string, entry: Entry<K>, urgency: Urgency): void {
-    this.#change({ kind, name, entry, urgency, isFromInbox: false })
+    this.change({ kind, name, entry, urgency, isFromInbox: false })
   }
 
   remove(kind: Kind, name: string, urgency: Urgency): void {
-    if (this.has(kind, name)) this.#change({ kind, name, entry: undefined, urgency, isFromInbox: false })
+    if (this.has(kind, name)) this.change({ kind, name, entry: undefined, urgency, isFromInbox: false })
   }
 
   /** Moves an entry from the inbox to the journal, unless that has one. `undefined` only deletes it. */
   takeFromInbox(kind: Kind, name: string, entry: Entry | undefined): void {
-    this.#change({ kind, name, entry: this.get(kind, name) ?? entry, urgency: "later", isFromInbox: true })
+    this.change({ kind, name, entry: this.get(kind, name) ?? entry, urgency: "later", isFromInbox: true })
   }
 
   isTakenFromInbox(kind: Kind, name: string): boolean {
-    return this.#unsaved.get(labelOf(kind, name))?.isFromInbox === true
+    return this.unsavedChanges.get(labelOf(kind, name))?.isFromInbox === true
   }
 
-  #change(change: Change): void {
+  private change(change: Change): void {
     const { entry, kind, name } = change
-    const before = this.#unsaved.get(labelOf(kind, name))
+    const before = this.unsavedChanges.get(labelOf(kind, name))
     if (before !== undefined) this.saved([before])
     const urgency = change.urgency === "later" ? (before?.urgency ?? "later") : change.urgency
     const isFromInbox = change.isFromInbox || before?.isFromInbox === true
-    this.#unsaved.set(labelOf(kind, name), { kind, name, entry, urgency, isFromInbox })
-    this.#urgencies[urgency]++
+    this.unsavedChanges.set(labelOf(kind, name), { kind, name, entry, urgency, isFromInbox })
+    this.urgencies[urgency]++
     this.learn(kind, name, entry)
   }
 
   addEvent(event: HistoryEvent, urgency: "beforeWork" | "later"): void {
-    this.#newEvents.push(event)
-    if (urgency !== "later") this.#eventsUrgency = urgency
+    this.newEvents.push(event)
+    if (urgency !== "later") this.eventsUrgency = urgency
   }
 
   /** Forgets the outcomes with these labels, so that their work happens again. A child stays known, as one that has stopped. */
@@ -132,28 +132,28 @@ export class Journal {
 
   /** Whether there are changes that are at least so urgent. */
   hasUnsaved(urgency: Urgency): boolean {
-    if (urgency === "later") return this.#unsaved.size + this.#newEvents.length > 0
-    const { beforeWork, now } = this.#urgencies
-    return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.#eventsUrgency !== "later"))
+    if (urgency === "later") return this.unsavedChanges.size + this.newEvents.length > 0
+    const { beforeWork, now } = this.urgencies
+    return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.eventsUrgency !== "later"))
   }
 
   /** Returns the changes, the oldest first. An event comes after the outcome that it gives, so any beginning can be stored. */
   unsaved(nowMillis: number): ReadonlyArray<Change> {
-    while (this.#newEvents.length > 0) {
-      const entry = { at: nowMillis, value: this.#newEvents.splice(0, maxEvents) }
-      this.put("events", `${this.all("events").size}`, entry, this.#eventsUrgency)
+    while (this.newEvents.length > 0) {
+      const entry = { at: nowMillis, value: this.newEvents.splice(0, maxEvents) }
+      this.put("events", `${this.all("events").size}`, entry, this.eventsUrgency)
     }
-    this.#eventsUrgency = "later"
-    return [...this.#unsaved.values()]
+    this.eventsUrgency = "later"
+    return [...this.unsavedChanges.values()]
   }
 
   /** Notes that these changes are committed. An entry that has changed again meanwhile stays unsaved. */
   saved(changes: ReadonlyArray<Change>): void {
     for (const change of changes) {
       const label = labelOf(change.kind, change.name)
-      if (this.#unsaved.get(label) !== change) continue
-      this.#unsaved.delete(label)
-      this.#urgencies[change.urgency]--
+      if (this.unsavedChanges.get(label) !== change) continue
+      this.unsavedChanges.delete(label)
+      this.urgencies[change.urgency]--
     }
   }
 }

@@ -26,36 +26,36 @@ const hasJob = (id: number) => id % 10 === 0
 
 class History {
   readonly faults: Array<string> = []
-  readonly #world = new World()
-  readonly #prng: Prng
-  readonly #network: Faults
-  readonly #links = [new Link(), new Link(), new Link()] as const
-  readonly #committed: Array<number> = []
-  readonly #written = new Set<number>()
+  private readonly world = new World()
+  private readonly prng: Prng
+  private readonly network: Faults
+  private readonly links = [new Link(), new Link(), new Link()] as const
+  private readonly committed: Array<number> = []
+  private readonly written = new Set<number>()
   /** Makes all loops act now, so that most calls are near a step of the mover. */
-  readonly #burst = Latch.makeUnsafe()
-  #nextId = 0
-  #isRunning = true
+  private readonly burst = Latch.makeUnsafe()
+  private nextId = 0
+  private isRunning = true
 
   constructor(seed: number) {
-    this.#prng = new Prng(seed)
-    this.#network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.25 }, maxDelayMillis: 150 })
-    this.#links[0].faults = this.#network
+    this.prng = new Prng(seed)
+    this.network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.25 }, maxDelayMillis: 150 })
+    this.links[0].faults = this.network
   }
 
-  #loop<R>(step: Effect.Effect<unknown, unknown, R>) {
+  private loop<R>(step: Effect.Effect<unknown, unknown, R>) {
     return Effect.gen({ self: this }, function* () {
-      while (this.#isRunning) {
-        yield* this.#burst.await
-        yield* Effect.sleep(this.#prng.below(12))
+      while (this.isRunning) {
+        yield* this.burst.await
+        yield* Effect.sleep(this.prng.below(12))
         yield* Effect.ignore(step)
       }
     })
   }
 
-  readonly #transfer = Effect.gen({ self: this }, function* () {
-    const id = this.#nextId++
-    const steps = [-1, 1].map((delta) => accounts.modify(this.#prng.below(20), (n) => n + delta))
+  private readonly transfer = Effect.gen({ self: this }, function* () {
+    const id = this.nextId++
+    const steps = [-1, 1].map((delta) => accounts.modify(this.prng.below(20), (n) => n + delta))
     const job = hasJob(id) ? jobs.add(id) : Effect.void
     const isCommitted = yield* Tx.transact(Effect.all([...steps, made.add(1), topic.publish(id), job])).pipe(
       Effect.as(true),
@@ -63,34 +63,34 @@ class History {
         Effect.map(Effect.eventually(Store.outcome({ client, sequence })), ({ _tag }) => _tag === "Committed")
       )
     )
-    if (isCommitted) this.#committed.push(id)
+    if (isCommitted) this.committed.push(id)
   })
 
-  readonly #read = Effect.gen({ self: this }, function* () {
-    const least = this.#committed.length
+  private readonly read = Effect.gen({ self: this }, function* () {
+    const least = this.committed.length
     if ((yield* made.get) < least) this.faults.push("a read was stale")
   })
 
   /** Two holders that both commit would write the same number. */
-  readonly #hold = Lock.write("/a").withLock(
+  private readonly hold = Lock.write("/a").withLock(
     Effect.gen({ self: this }, function* () {
       const next = (yield* guarded.get) + 1
-      yield* Effect.delay(guarded.set(next), this.#prng.below(100))
-      if (this.#written.has(next)) this.faults.push("two holders have committed")
-      this.#written.add(next)
+      yield* Effect.delay(guarded.set(next), this.prng.below(100))
+      if (this.written.has(next)) this.faults.push("two holders have committed")
+      this.written.add(next)
     })
   )
 
-  readonly #onProgress = ({ cells, phase }: Move.Progress) =>
-    cells === 0 && (phase === "follow" || this.#prng.chance(0.08))
-      ? Effect.andThen(this.#burst.release, Effect.sleep(this.#prng.below(20)))
+  private readonly onProgress = ({ cells, phase }: Move.Progress) =>
+    cells === 0 && (phase === "follow" || this.prng.chance(0.08))
+      ? Effect.andThen(this.burst.release, Effect.sleep(this.prng.below(20)))
       : Effect.void
 
   /** Runs a mover until a random call. Returns the effect that wakes it, and waits for its end. */
-  #stalledMover(from: string, to: string) {
+  private stalledMover(from: string, to: string) {
     return Effect.gen({ self: this }, function* () {
       const [link, stopped] = [new Link(), Deferred.makeUnsafe<void>()]
-      const lastPhase = this.#prng.pick(["check", "copy", "follow", "fence"])
+      const lastPhase = this.prng.pick(["check", "copy", "follow", "fence"])
       let lastCall = Infinity
       link.onCall = () => {
         if (link.calls !== lastCall) return
@@ -98,42 +98,42 @@ class History {
         Deferred.doneUnsafe(stopped, Effect.void)
       }
       const onProgress = (progress: Move.Progress) => {
-        if (progress.phase === lastPhase) lastCall = Math.min(lastCall, link.calls + this.#prng.between(1, 10))
-        return this.#onProgress(progress)
+        if (progress.phase === lastPhase) lastCall = Math.min(lastCall, link.calls + this.prng.between(1, 10))
+        return this.onProgress(progress)
       }
       const mover = yield* Effect.forkScoped(
-        Effect.ignore(this.#world.move(from, to, { link, onProgress, force: true }))
+        Effect.ignore(this.world.move(from, to, { link, onProgress, force: true }))
       )
       yield* Effect.raceFirst(Deferred.await(stopped), Fiber.join(mover))
-      yield* Effect.sleep(this.#prng.below(100))
+      yield* Effect.sleep(this.prng.below(100))
       return Effect.andThen(link.gate.open, Fiber.join(mover))
     })
   }
 
-  #move(from: string, to: string) {
+  private move(from: string, to: string) {
     return Effect.gen({ self: this }, function* () {
-      const [prng, world] = [this.#prng, this.#world]
-      const wake = prng.chance(0.5) ? yield* this.#stalledMover(from, to) : Effect.void
+      const [prng, world] = [this.prng, this.world]
+      const wake = prng.chance(0.5) ? yield* this.stalledMover(from, to) : Effect.void
       if (prng.chance(0.2)) yield* Effect.ignore(world.cancel(from, to))
       const rival = yield* Effect.forkScoped(Effect.delay(wake, prng.pick([0, 1_010]) + prng.below(80)))
-      const move = world.move(from, to, { onProgress: this.#onProgress, force: true })
+      const move = world.move(from, to, { onProgress: this.onProgress, force: true })
       const result = yield* Effect.result(move)
-      yield* Effect.andThen(this.#burst.release, Fiber.join(rival))
+      yield* Effect.andThen(this.burst.release, Fiber.join(rival))
       // Only the rival may have stopped this mover.
       if (result._tag === "Failure") yield* wake === Effect.void ? result.failure : move
     })
   }
 
   /** Pauses a process in the middle of the calls that follow a move, or lets it go on. */
-  readonly #pauseOrResume = Effect.gen({ self: this }, function* () {
-    yield* Effect.sleep(this.#prng.below(12))
-    const { gate } = this.#links[0]
-    yield* this.#prng.chance(gate.isOpen() ? 0.15 : 0.4) ? gate.close : gate.open
+  private readonly pauseOrResume = Effect.gen({ self: this }, function* () {
+    yield* Effect.sleep(this.prng.below(12))
+    const { gate } = this.links[0]
+    yield* this.prng.chance(gate.isOpen() ? 0.15 : 0.4) ? gate.close : gate.open
   })
 
   readonly play = Effect.gen({ self: this }, function* () {
-    const world = this.#world
-    const [far, near, watcher] = yield* Effect.forEach(this.#links, (link, i) => world.start(`p${i}`, { link }))
+    const world = this.world
+    const [far, near, watcher] = yield* Effect.forEach(this.links, (link, i) => world.start(`p${i}`, { link }))
     const [reader, stranded] = [yield* world.start("reader"), yield* world.start("stranded", { resolve: () => "a" })]
     yield* near!(accounts.setMany(Array.from({ length: 20 }, (_, i) => [i, 100])))
     const seen = { live: 0, messages: [] as Array<number> }
@@ -147,27 +147,27 @@ class History {
     for (const each of background) yield* Effect.forkScoped(each)
     const loops = yield* Effect.forEach(
       [
-        ...[far!, far!, near!, stranded].map((run) => run(this.#loop(this.#transfer))),
-        ...[far!, near!].map((run) => run(this.#loop(this.#hold))),
-        ...[reader, stranded].map((run) => run(this.#loop(this.#read)))
+        ...[far!, far!, near!, stranded].map((run) => run(this.loop(this.transfer))),
+        ...[far!, near!].map((run) => run(this.loop(this.hold))),
+        ...[reader, stranded].map((run) => run(this.loop(this.read)))
       ],
       (loop) => Effect.forkScoped(loop)
     )
     for (let moves = 0, from = "a"; moves < movesPerHistory; moves++) {
-      const to = this.#prng.pick(["a", "b", "c"].filter((place) => place !== from))
-      yield* Effect.andThen(this.#pauseOrResume, this.#move(from, to))
+      const to = this.prng.pick(["a", "b", "c"].filter((place) => place !== from))
+      yield* Effect.andThen(this.pauseOrResume, this.move(from, to))
       from = to
     }
-    this.#isRunning = false
-    this.#network.heal()
-    yield* Effect.all([this.#links[0].gate.open, this.#burst.open, Fiber.joinAll(loops)])
-    yield* far!(this.#transfer)
-    yield* (yield* world.start("late"))(this.#check(seen))
+    this.isRunning = false
+    this.network.heal()
+    yield* Effect.all([this.links[0].gate.open, this.burst.open, Fiber.joinAll(loops)])
+    yield* far!(this.transfer)
+    yield* (yield* world.start("late"))(this.check(seen))
   })
 
-  #check(seen: { readonly live: number; readonly messages: ReadonlyArray<number> }) {
+  private check(seen: { readonly live: number; readonly messages: ReadonlyArray<number> }) {
     return Effect.gen({ self: this }, function* () {
-      const ids = this.#committed.toSorted((a, b) => a - b)
+      const ids = this.committed.toSorted((a, b) => a - b)
       const jobCount = ids.filter(hasJob).length
       for (let i = 0; i === 0 || (i < 200 && (yield* done.get) < jobCount); i++) yield* Effect.sleep(200)
       const found = {

@@ -36,27 +36,27 @@ export class Fleet {
   excused = 0
   /** The time of the first build, which had one index and one total. */
   buildMillis = 0
-  readonly #server: ReturnType<typeof MemoryBackend.make>
-  readonly #maxResponseBytes: number
-  readonly #size: number
+  private readonly server: ReturnType<typeof MemoryBackend.make>
+  private readonly maxResponseBytes: number
+  private readonly size: number
   /** The points of each user's last acknowledged write. */
-  readonly #acknowledged = new Map<number, number>()
-  readonly #failures: Array<string> = []
-  readonly #inFlight = new Set<number>()
-  #serial: number
+  private readonly acknowledged = new Map<number, number>()
+  private readonly failures: Array<string> = []
+  private readonly inFlight = new Set<number>()
+  private lastSerial: number
 
   constructor(random: Prng, size: number, hasSmallLimits: boolean) {
     this.random = random
-    this.#size = this.#serial = size
-    this.#server = MemoryBackend.make({
+    this.size = this.lastSerial = size
+    this.server = MemoryBackend.make({
       limits: { requestWrites: hasSmallLimits ? random.between(350, 450) : 100_000 }
     })
-    this.#maxResponseBytes = hasSmallLimits ? random.between(22_000, 30_000) : Infinity
+    this.maxResponseBytes = hasSmallLimits ? random.between(22_000, 30_000) : Infinity
   }
 
   /** Returns a number that no user or name has yet. */
   serial(): number {
-    return ++this.#serial
+    return ++this.lastSerial
   }
 
   get release(): Release {
@@ -68,13 +68,13 @@ export class Fleet {
     return Effect.gen({ self: this }, function* () {
       let isDead = false
       const largeCommits = Latch.makeUnsafe(true)
-      const far = FarStore.remote(this.#server, { there: Effect.sleep(10), back: Effect.sleep(10) })
+      const far = FarStore.remote(this.server, { there: Effect.sleep(10), back: Effect.sleep(10) })
       const tooLarge = limitExceeded("The response is too large", { limit: "maxFrameBytes", max: 1, actual: 2 })
       const read: typeof far.read = (request) =>
         Effect.tap(far.read(request), ({ ranges }) => {
           const count = Math.max(0, ...ranges.map(({ length }) => length))
           const bytes = ranges.flat().reduce((sum, { cell }) => sum + cell.value.size, 0)
-          if (bytes > this.#maxResponseBytes) return Effect.fail(tooLarge)
+          if (bytes > this.maxResponseBytes) return Effect.fail(tooLarge)
           return Effect.sleep(count)
         })
       const commit: typeof far.commit = (requests) => {
@@ -83,7 +83,7 @@ export class Fleet {
       }
       const scope = yield* Scope.fork(yield* Effect.scope)
       const { run } = yield* Scope.provide(
-        FarStore.openProcess(isAuditor ? this.#server : { ...far, read, commit }),
+        FarStore.openProcess(isAuditor ? this.server : { ...far, read, commit }),
         scope
       )
       const kill = Effect.suspend(() => {
@@ -103,9 +103,9 @@ export class Fleet {
 
   /** Stores the first users. Requests choose among these. */
   load(release: Release, points = 0): Step {
-    const ids = Arr.range(0, this.#size - 1)
-    this.#acknowledged.clear()
-    for (const id of ids) this.#acknowledged.set(id, points)
+    const ids = Arr.range(0, this.size - 1)
+    this.acknowledged.clear()
+    for (const id of ids) this.acknowledged.set(id, points)
     const map = unindexed(release)
     const store = (some: Array<number>) => map.setMany(some.map((id) => [id, userOf(release, id, points)]))
     return this.script(release, () => Effect.forEach(Arr.chunksOf(ids, 15), store, { discard: true }), true)
@@ -120,18 +120,18 @@ export class Fleet {
       const [time] = yield* Effect.timed(first.run(Effect.all([by["email"]!.get(""), totals.teams.get(0)])))
       this.buildMillis = Duration.toMillis(time)
       this.serving = [first]
-      yield* Effect.forkScoped(Effect.forever(Effect.delay(Effect.forkChild(this.#request), requestGapMillis)))
+      yield* Effect.forkScoped(Effect.forever(Effect.delay(Effect.forkChild(this.request), requestGapMillis)))
     })
   }
 
-  get #request(): Effect.Effect<void> {
+  private get request(): Effect.Effect<void> {
     return Effect.suspend(() => {
       if (this.serving.length === 0) return Effect.void
       const { excuses, random } = this
-      const [process, id, serial] = [random.pick(this.serving), random.below(this.#size), this.serial()]
+      const [process, id, serial] = [random.pick(this.serving), random.below(this.size), this.serial()]
       const { release, run, users } = process
       const acknowledge = (key: number, points: number) =>
-        this.#acknowledged.set(key, Math.max(points, this.#acknowledged.get(key) ?? 0))
+        this.acknowledged.set(key, Math.max(points, this.acknowledged.get(key) ?? 0))
       const requests: Record<string, Effect.Effect<unknown, unknown, Store>> = {
         login: Effect.map(users.by["email"]!.get(emailOf(id)), (found) =>
           assert.equal(Option.getOrThrow(found)[0], id)
@@ -144,13 +144,13 @@ export class Fleet {
         total: users.totals.teams.get(random.pick(teams))
       }
       const [name, request] = random.pick(Object.entries(requests))
-      this.#inFlight.add(serial)
+      this.inFlight.add(serial)
       return Effect.map(Effect.exit(Effect.timeout(run(request), limitMillis)), (exit) => {
-        this.#inFlight.delete(serial)
+        this.inFlight.delete(serial)
         if (Exit.isSuccess(exit)) return
         if (excuses?.(process, String(exit.cause)) === true) this.excused++
         else
-          this.#failures.push(`${name} in ${JSON.stringify(release)} after "${this.log.at(-1)}": ${String(exit.cause)}`)
+          this.failures.push(`${name} in ${JSON.stringify(release)} after "${this.log.at(-1)}": ${String(exit.cause)}`)
       })
     })
   }
@@ -158,9 +158,9 @@ export class Fleet {
   /** Sends further requests to these processes, and waits for the earlier requests. Stops all other processes. */
   serve(processes: ReadonlyArray<Process>): Step {
     return Effect.gen({ self: this }, function* () {
-      const [before, last] = [this.serving, this.#serial]
+      const [before, last] = [this.serving, this.lastSerial]
       this.serving = processes
-      while ([...this.#inFlight].some((serial) => serial <= last)) yield* Effect.sleep(requestGapMillis)
+      while ([...this.inFlight].some((serial) => serial <= last)) yield* Effect.sleep(requestGapMillis)
       for (const each of before) if (!processes.includes(each)) yield* each.kill
     })
   }
@@ -170,10 +170,7 @@ export class Fleet {
     return Effect.gen({ self: this }, function* () {
       yield* Effect.sleep(8 * requestGapMillis)
       yield* this.serve(this.serving)
-      assert.ok(
-        this.#failures.length === 0,
-        `${this.#failures.length} requests have failed, first a ${this.#failures[0]}`
-      )
+      assert.ok(this.failures.length === 0, `${this.failures.length} requests have failed, first a ${this.failures[0]}`)
     })
   }
 
@@ -183,15 +180,15 @@ export class Fleet {
       const { release, serving } = this
       this.serving = []
       yield* this.serve([])
-      yield* this.script(release, (process) => this.#compare(process), true)
+      yield* this.script(release, (process) => this.compare(process), true)
       this.serving = serving
     })
   }
 
-  #compare({ release, users }: Process) {
+  private compare({ release, users }: Process) {
     return Effect.gen({ self: this }, function* () {
       const data = new Map(yield* users.entries())
-      for (const [id, points] of this.#acknowledged)
+      for (const [id, points] of this.acknowledged)
         assert.ok(data.get(id)?.points >= points, `A write of ${id} is lost`)
       for (const user of data.values()) assert.equal(user[`amount${release.era}`], user.points + release.era)
       for (const name of ["email", ...release.indexes]) {

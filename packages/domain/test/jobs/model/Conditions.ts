@@ -22,13 +22,13 @@ export class Conditions {
   readonly oneWayMillis: number
   readonly storeClock: Skew | undefined
   /** Apart from that of the history, so that a new feature of jobs does not change which seeds have which clocks. */
-  readonly #random: Prng
-  readonly #processes: Array<Skew> = []
+  private readonly random: Prng
+  private readonly processes: Array<Skew> = []
   /** The skews that the time of the jobs has had, or still has in some process. */
-  readonly #skews = new Set<number>()
+  private readonly skews = new Set<number>()
 
   constructor(seed: number) {
-    const random = (this.#random = new Prng(seed + 0x5eed_0000))
+    const random = (this.random = new Prng(seed + 0x5eed_0000))
     const drawn = random.pick(kinds)
     this.clocks = kinds.find((kind) => kind === process.env["WEFT_CLOCKS"]) ?? drawn
     this.oneWayMillis = random.chance(0.05) ? leaseMillis / 8 : 1
@@ -52,31 +52,31 @@ export class Conditions {
 
   /** Returns how many jobs may start within the period of a rate limit of `max`. Each further clock allows one burst. */
   maxStarts(max: number): number {
-    return this.hasTrueTime ? max : max * this.#skews.size
+    return this.hasTrueTime ? max : max * this.skews.size
   }
 
   /** Takes the clock of a new process. Returns what has happened. */
   add(clock: Skew): string {
-    this.#skews.add((this.storeClock ?? clock).aheadMillis)
-    return `the clock of process ${this.#processes.push(clock) - 1} is ${clock.aheadMillis} ms ahead`
+    this.skews.add((this.storeClock ?? clock).aheadMillis)
+    return `the clock of process ${this.processes.push(clock) - 1} is ${clock.aheadMillis} ms ahead`
   }
 
   /** Returns how far the clock of a process is ahead. Some are right. */
   drawSkew(): number {
-    const random = this.#random
+    const random = this.random
     if (this.clocks === "right" || random.chance(0.3)) return 0
     return random.pick([-1, 1]) * random.pick([10_000, 120_000, maxSkewMillis])
   }
 
   /** Sometimes lets the clock of a process or of the store jump. Returns what has happened. */
   jump(): string | undefined {
-    const random = this.#random
+    const random = this.random
     if (this.clocks === "right" || !random.chance(0.25)) return undefined
     const isStore = this.clocks === "jumping" && random.chance(0.7)
-    const index = random.below(this.#processes.length)
-    const clock = isStore ? this.storeClock! : this.#processes[index]!
+    const index = random.below(this.processes.length)
+    const clock = isStore ? this.storeClock! : this.processes[index]!
     clock.aheadMillis = clock.aheadMillis === 0 ? this.drawSkew() : 0
-    this.#skews.add((this.storeClock ?? clock).aheadMillis)
+    this.skews.add((this.storeClock ?? clock).aheadMillis)
     return `the clock of ${isStore ? "the store" : `process ${index}`} is ${clock.aheadMillis} ms ahead`
   }
 }

@@ -65,22 +65,22 @@ interface Worker {
 export class History {
   readonly log: Array<string> = []
   readonly reference: Reference
-  readonly #random: Prng
-  readonly #queues: ReadonlyArray<DJobs.DJobs<number, number>>
-  readonly #conditions: Conditions
-  readonly #processes: ReturnType<typeof makeProcesses>
-  readonly #timeoutMillis: number
-  readonly #workers: Array<Worker> = []
+  private readonly random: Prng
+  private readonly queues: ReadonlyArray<DJobs.DJobs<number, number>>
+  private readonly conditions: Conditions
+  private readonly processes: ReturnType<typeof makeProcesses>
+  private readonly timeoutMillis: number
+  private readonly workers: Array<Worker> = []
   /** Whether the workers run batches. No job hangs then, because its time limit would fail the others of its call. */
-  readonly #hasBatches: boolean
-  #kills = 0
+  private readonly hasBatches: boolean
+  private kills = 0
 
   constructor(seed: number) {
-    this.#hasBatches = seed % 4 === 3
-    const random = (this.#random = new Prng(seed))
-    const conditions = (this.#conditions = new Conditions(seed))
-    this.#processes = makeProcesses(conditions)
-    this.#timeoutMillis = 2 * conditions.slackMillis
+    this.hasBatches = seed % 4 === 3
+    const random = (this.random = new Prng(seed))
+    const conditions = (this.conditions = new Conditions(seed))
+    this.processes = makeProcesses(conditions)
+    this.timeoutMillis = 2 * conditions.slackMillis
     // Each queue doubles the work of idle workers, and jobs meet more often in one. Flows between queues need two.
     const limits = Array.from({ length: random.pick([1, 1, 2]) }, () => ({
       maxActive: random.pick([1, 2, Infinity, Infinity, Infinity]),
@@ -88,7 +88,7 @@ export class History {
     }))
     this.reference = new Reference(limits, conditions)
     this.log.push(JSON.stringify(limits), JSON.stringify(conditions))
-    this.#queues = limits.map(({ maxActive, rateMillis }, i) =>
+    this.queues = limits.map(({ maxActive, rateMillis }, i) =>
       DJobs.make(`q${i}`, {
         value: Schema.Int,
         result: Schema.Int,
@@ -101,45 +101,45 @@ export class History {
   }
 
   readonly play = Effect.gen({ self: this }, function* () {
-    const caller = yield* this.#open()
-    yield* Effect.replicateEffect(this.#startWorker(), this.#random.between(1, 2))
-    for (let steps = this.#random.between(6, 16); steps > 0; steps--) {
-      yield* caller.run(this.#step())
-      const jump = this.#conditions.jump()
-      if (jump !== undefined) yield* this.#note(jump)
-      yield* Effect.sleep(this.#random.pick([0, 0, 2, 5, 20]))
+    const caller = yield* this.open()
+    yield* Effect.replicateEffect(this.startWorker(), this.random.between(1, 2))
+    for (let steps = this.random.between(6, 16); steps > 0; steps--) {
+      yield* caller.run(this.step())
+      const jump = this.conditions.jump()
+      if (jump !== undefined) yield* this.note(jump)
+      yield* Effect.sleep(this.random.pick([0, 0, 2, 5, 20]))
     }
-    yield* caller.run(Effect.andThen(this.#finish(), this.#checkEnds()))
-  }).pipe(Effect.ensuring(Effect.suspend(() => this.#processes.revive)), Effect.scoped)
+    yield* caller.run(Effect.andThen(this.finish(), this.checkEnds()))
+  }).pipe(Effect.ensuring(Effect.suspend(() => this.processes.revive)), Effect.scoped)
 
-  #open() {
-    return Effect.tap(this.#processes.openWith(this.#conditions.drawSkew()), ({ state }) =>
-      this.#note(this.#conditions.add(state))
+  private open() {
+    return Effect.tap(this.processes.openWith(this.conditions.drawSkew()), ({ state }) =>
+      this.note(this.conditions.add(state))
     )
   }
 
-  #note(text: string): Effect.Effect<number> {
+  private note(text: string): Effect.Effect<number> {
     return Effect.tap(trueMillis, (now) => Effect.sync(() => this.log.push(`${now % 100_000} ${text}`)))
   }
 
   // The caller ---------------------------------------------------------------------------------------------------------
 
-  #step(): Effect.Effect<unknown, StoreError, Store | Scope.Scope> {
-    const random = this.#random
+  private step(): Effect.Effect<unknown, StoreError, Store | Scope.Scope> {
+    const random = this.random
     const own = this.reference.jobs.filter(({ sharesId }) => !sharesId)
     const draw = own.length === 0 ? 0 : random.below(100)
-    if (draw < 50) return this.#add(own)
-    if (draw < 62) return this.#addWithSharedId()
-    if (draw < 65) return this.#cancelFlow(random.pick(own))
-    if (draw < 76) return this.#stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
-    if (draw < 81) return this.#retry(random.pick(own))
-    if (draw < 85) return this.#togglePause(random.below(this.#queues.length))
-    if (draw < 92) return this.#toggleGroup(random.pick(own))
-    return this.#replaceWorker(this.#kills < maxKills && random.chance(0.5))
+    if (draw < 50) return this.add(own)
+    if (draw < 62) return this.addWithSharedId()
+    if (draw < 65) return this.cancelFlow(random.pick(own))
+    if (draw < 76) return this.stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
+    if (draw < 81) return this.retry(random.pick(own))
+    if (draw < 85) return this.togglePause(random.below(this.queues.length))
+    if (draw < 92) return this.toggleGroup(random.pick(own))
+    return this.replaceWorker(this.kills < maxKills && random.chance(0.5))
   }
 
-  #plan(rest: Pick<Planned, "children" | "needsChildren" | "sharesId">) {
-    const random = this.#random
+  private plan(rest: Pick<Planned, "children" | "needsChildren" | "sharesId">) {
+    const random = this.random
     const n = this.reference.jobs.length
     const [group, delay] = [
       random.pick([undefined, "a", "a", "b", "pair", "slow", "slow"]),
@@ -147,12 +147,12 @@ export class History {
     ]
     const script = rest.sharesId
       ? "succeeds"
-      : random.pick(scripts.filter((each) => !this.#hasBatches || each !== "hangs"))
+      : random.pick(scripts.filter((each) => !this.hasBatches || each !== "hangs"))
     const id = rest.sharesId ? "shared" : `j${n}`
     const planned = {
       ...rest,
       n,
-      queue: rest.sharesId ? 0 : random.below(this.#queues.length),
+      queue: rest.sharesId ? 0 : random.below(this.queues.length),
       id,
       script,
       group,
@@ -164,133 +164,133 @@ export class History {
       delay,
       priority: random.below(2),
       group: group === undefined ? undefined : { key: group, concurrency: concurrencyOf(group), rateLimit },
-      timeout: script === "hangs" ? this.#timeoutMillis : undefined,
-      children: rest.children.map((child) => this.#queues[child.queue]!.ref(child.id)),
+      timeout: script === "hangs" ? this.timeoutMillis : undefined,
+      children: rest.children.map((child) => this.queues[child.queue]!.ref(child.id)),
       onChildFailure: rest.needsChildren ? "wait" : "continue"
     }
     return { planned, options, delay }
   }
 
-  #add(others: ReadonlyArray<Entry>) {
+  private add(others: ReadonlyArray<Entry>) {
     return Effect.gen({ self: this }, function* () {
-      const random = this.#random
+      const random = this.random
       const candidates = random.shuffle(others.filter(({ mayBeStopped }) => !mayBeStopped))
       const children = random.chance(0.3) ? candidates.slice(0, random.between(1, 3)) : []
-      const { delay, options, planned } = this.#plan({ children, needsChildren: random.chance(0.7), sharesId: false })
-      const now = yield* this.#note(`add ${planned.script} to q${planned.queue} ${JSON.stringify(options)}`)
+      const { delay, options, planned } = this.plan({ children, needsChildren: random.chance(0.7), sharesId: false })
+      const now = yield* this.note(`add ${planned.script} to q${planned.queue} ${JSON.stringify(options)}`)
       const job = this.reference.add(planned, now + delay)
       // A checkpoint would lift the deadline.
       const startWithin = planned.n % 3 !== 1 && random.chance(0.2) ? random.pick([5, 40, 150]) : undefined
       job.hasDeadline = startWithin !== undefined
-      yield* this.#queues[planned.queue]!.add(planned.n, { ...options, startWithin })
-      if (startWithin !== undefined) job.startBy = (yield* this.#note(`within ${startWithin}`)) + delay + startWithin
+      yield* this.queues[planned.queue]!.add(planned.n, { ...options, startWithin })
+      if (startWithin !== undefined) job.startBy = (yield* this.note(`within ${startWithin}`)) + delay + startWithin
     })
   }
 
-  #addWithSharedId() {
+  private addWithSharedId() {
     return Effect.gen({ self: this }, function* () {
-      const { delay, options, planned } = this.#plan({ children: [], needsChildren: true, sharesId: true })
-      const onDuplicate = this.#random.pick(["keep", "replace", "debounce"] as const)
+      const { delay, options, planned } = this.plan({ children: [], needsChildren: true, sharesId: true })
+      const onDuplicate = this.random.pick(["keep", "replace", "debounce"] as const)
       const before = this.reference.jobs.filter(({ sharesId }) => sharesId)
-      const now = yield* this.#note(`submit ${planned.n}, ${onDuplicate} ${JSON.stringify(options)}`)
+      const now = yield* this.note(`submit ${planned.n}, ${onDuplicate} ${JSON.stringify(options)}`)
       // A job that is replaced keeps its time.
       const job = this.reference.add(planned, onDuplicate === "replace" ? 0 : now + delay)
-      const { outcome } = yield* this.#queues[0]!.submit(planned.n, { ...options, onDuplicate })
-      const after = yield* this.#note(outcome)
+      const { outcome } = yield* this.queues[0]!.submit(planned.n, { ...options, onDuplicate })
+      const after = yield* this.note(outcome)
       if (outcome === "kept") job.droppedAt = Number.NEGATIVE_INFINITY
       else if (outcome !== "next") for (const other of before) other.droppedAt ??= after
     })
   }
 
-  #stop(job: Entry, how: "cancel" | "remove") {
+  private stop(job: Entry, how: "cancel" | "remove") {
     return Effect.gen({ self: this }, function* () {
       job.mayBeStopped = true
-      const [jobs, isByValue] = [this.#queues[job.queue]!, this.#random.chance(0.3)]
-      yield* this.#note(`${how} ${job.id}${isByValue ? " by its value" : ""}`)
+      const [jobs, isByValue] = [this.queues[job.queue]!, this.random.chance(0.3)]
+      yield* this.note(`${how} ${job.id}${isByValue ? " by its value" : ""}`)
       const stop = isByValue ? Effect.map(jobs[`${how}All`]({ where: (n) => n === job.n }), Boolean) : jobs[how](job.id)
-      if (yield* stop) job.stoppedAt ??= yield* this.#note("stopped")
+      if (yield* stop) job.stoppedAt ??= yield* this.note("stopped")
     })
   }
 
-  #cancelFlow(root: Entry) {
+  private cancelFlow(root: Entry) {
     return Effect.gen({ self: this }, function* () {
       const flow = new Set([root])
       for (const job of flow) for (const child of job.children) flow.add(child)
       for (const job of flow) job.mayBeStopped = true
-      yield* this.#note(`cancel the flow of ${root.id}`)
-      yield* this.#queues[root.queue]!.cancelAll({ flow: root.id })
+      yield* this.note(`cancel the flow of ${root.id}`)
+      yield* this.queues[root.queue]!.cancelAll({ flow: root.id })
       for (const job of flow) {
-        const stored = Option.getOrUndefined(yield* this.#queues[job.queue]!.get(job.id))
-        if (stored?.state === "cancelled" || stored?.isCancelling) job.stoppedAt ??= yield* this.#note("stopped")
+        const stored = Option.getOrUndefined(yield* this.queues[job.queue]!.get(job.id))
+        if (stored?.state === "cancelled" || stored?.isCancelling) job.stoppedAt ??= yield* this.note("stopped")
         else if (job === root) this.reference.require(isDone(stored ?? { state: "used" }), job, "outlasted its flow")
       }
     })
   }
 
   /** Retries a job that has failed permanently. It will do so again. */
-  #retry(job: Entry) {
-    const jobs = this.#queues[job.queue]!
+  private retry(job: Entry) {
+    const jobs = this.queues[job.queue]!
     const retry = Effect.gen({ self: this }, function* () {
       if (Option.getOrUndefined(yield* jobs.get(job.id))?.state !== "dead" || job.failures < 2) return
       Object.assign(job, { wasRetried: true, notBefore: 0, startBy: undefined })
-      yield* this.#note(`retry ${job.id}`)
+      yield* this.note(`retry ${job.id}`)
       if (job.n % 2 === 0) yield* jobs.retry(job.id)
       else yield* jobs.retryAll({ state: "dead", where: (n) => n === job.n })
     })
     return job.script === "fails" ? retry : Effect.void
   }
 
-  #togglePause(queue: number) {
+  private togglePause(queue: number) {
     return Effect.gen({ self: this }, function* () {
       const { pausedAt } = this.reference
       const isPaused = pausedAt[queue] !== undefined
       pausedAt[queue] = undefined
-      yield* this.#note(`${isPaused ? "resume" : "pause"} q${queue}`)
-      yield* this.#queues[queue]![isPaused ? "resume" : "pause"]
+      yield* this.note(`${isPaused ? "resume" : "pause"} q${queue}`)
+      yield* this.queues[queue]![isPaused ? "resume" : "pause"]
       if (!isPaused) pausedAt[queue] = yield* trueMillis
     })
   }
 
   /** Pauses or holds the group of a job, or resumes it. */
-  #toggleGroup({ group = "a", queue }: Pick<Entry, "group" | "queue">) {
+  private toggleGroup({ group = "a", queue }: Pick<Entry, "group" | "queue">) {
     return Effect.gen({ self: this }, function* () {
-      const [name, controls] = [`${queue} ${group}`, this.#queues[queue]!.group(group)]
+      const [name, controls] = [`${queue} ${group}`, this.queues[queue]!.group(group)]
       const { closed } = this.reference
-      if (closed.delete(name)) return yield* Effect.andThen(this.#note(`resume ${name}`), controls.resume)
-      const millis = this.#random.pick([100, 300, Infinity])
-      const until = (yield* this.#note(`hold ${name} for ${millis}`)) + millis
+      if (closed.delete(name)) return yield* Effect.andThen(this.note(`resume ${name}`), controls.resume)
+      const millis = this.random.pick([100, 300, Infinity])
+      const until = (yield* this.note(`hold ${name} for ${millis}`)) + millis
       yield* millis === Infinity ? controls.pause : controls.hold(millis)
-      closed.set(name, { from: yield* this.#note("held"), until })
+      closed.set(name, { from: yield* this.note("held"), until })
     })
   }
 
   // Workers ------------------------------------------------------------------------------------------------------------
 
-  #startWorker() {
+  private startWorker() {
     return Effect.gen({ self: this }, function* () {
-      const process = yield* this.#open()
+      const process = yield* this.open()
       const runs = new Set<() => void>()
-      const options = { concurrency: this.#random.between(1, 3), grace: this.#random.pick([0, 10]) }
-      const handle = (n: number, run: DJobs.Run<number>) => this.#handle({ process, runs }, n, run)
-      const work = this.#queues.map((jobs) =>
-        this.#hasBatches
+      const options = { concurrency: this.random.between(1, 3), grace: this.random.pick([0, 10]) }
+      const handle = (n: number, run: DJobs.Run<number>) => this.handle({ process, runs }, n, run)
+      const work = this.queues.map((jobs) =>
+        this.hasBatches
           ? jobs.batchWorker(
               (batch) =>
                 Effect.forEach(batch, ({ run, value }) => Effect.exit(handle(value, run)), {
                   concurrency: "unbounded"
                 }),
-              { ...options, size: 3, wait: this.#random.pick([0, 5]) }
+              { ...options, size: 3, wait: this.random.pick([0, 5]) }
             )
           : jobs.worker(handle, options)
       )
       const fiber = yield* Effect.forkScoped(process.run(Effect.all(work, { concurrency: 2 })))
-      this.#workers.push({ process, fiber, runs })
-      yield* Effect.forkScoped(process.run(this.#watchLease(process)))
+      this.workers.push({ process, fiber, runs })
+      yield* Effect.forkScoped(process.run(this.watchLease(process)))
     })
   }
 
   /** A process that lives keeps its lease, whatever the clocks say, and although the store is slow. */
-  #watchLease({ state }: Process) {
+  private watchLease({ state }: Process) {
     return Effect.flatMap(Sessions.current(Store), (session) =>
       Effect.callback<void>(() => {
         const lost = () => void (state.isKilled || this.reference.faults.push("a live process has lost its lease"))
@@ -299,42 +299,40 @@ export class History {
     )
   }
 
-  #replaceWorker(isKill: boolean) {
+  private replaceWorker(isKill: boolean) {
     return Effect.gen({ self: this }, function* () {
-      const { fiber, process, runs } = this.#workers.splice(this.#random.below(this.#workers.length), 1)[0]!
-      yield* this.#note(isKill ? "kill a worker" : "interrupt a worker")
+      const { fiber, process, runs } = this.workers.splice(this.random.below(this.workers.length), 1)[0]!
+      yield* this.note(isKill ? "kill a worker" : "interrupt a worker")
       if (isKill) {
-        this.#kills++
+        this.kills++
         process.state.isKilled = true
         for (const end of runs) end()
       } else yield* Effect.forkScoped(Fiber.interrupt(fiber))
-      yield* this.#startWorker()
+      yield* this.startWorker()
     })
   }
 
-  #handle({ process, runs }: Omit<Worker, "fiber">, n: number, run: DJobs.Run<number>) {
+  private handle({ process, runs }: Omit<Worker, "fiber">, n: number, run: DJobs.Run<number>) {
     const job = this.reference.jobs[n]!
     const end = () => void (runs.delete(end) && job.running--)
     const unlessKilled = Effect.suspend(() => (process.state.isKilled ? Effect.never : Effect.void))
     return Effect.gen({ self: this }, function* () {
       yield* unlessKilled
-      const startMillis = yield* this.#note(`start ${job.id} (${n})`)
+      const startMillis = yield* this.note(`start ${job.id} (${n})`)
       this.reference.start(job, startMillis)
       runs.add(end)
       if (n % 3 === 1 && job.script !== "hangs")
         this.reference.require(yield* advance(n, run), job, "did not go on from its checkpoint")
       const script = job.starts === 1 || job.script === "fails" ? job.script : "succeeds"
-      yield* Effect.sleep(script === "hangs" ? 60_000 : this.#random.pick([0, 3, 10, 30]))
+      yield* Effect.sleep(script === "hangs" ? 60_000 : this.random.pick([0, 3, 10, 30]))
       yield* unlessKilled
-      if (script === "postpones") return yield* Effect.as(this.#postpone(job, run), -1)
+      if (script === "postpones") return yield* Effect.as(this.postpone(job, run), -1)
       if (script !== "succeeds")
         return yield* Effect.suspend(() => {
           job.failures++
           return Effect.fail("no")
         })
-      const children = yield* Effect.forEach(job.children.length > 0 ? this.#queues : [], (jobs) =>
-        jobs.childrenOf(run)
-      )
+      const children = yield* Effect.forEach(job.children.length > 0 ? this.queues : [], (jobs) => jobs.childrenOf(run))
       for (const { id, result, state } of children.flat())
         this.reference.require(
           state === "completed" ? `j${Option.getOrThrow(result)}` === id : state !== "pending",
@@ -344,12 +342,12 @@ export class History {
       job.hasSucceeded = true
       // The others are completed by their worker, together with its next take.
       if (n % 2 === 0)
-        yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis + this.#timeoutMillis))
+        yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis + this.timeoutMillis))
       return n
-    }).pipe(Effect.onExit(() => Effect.map(this.#note(`end ${job.id}`), end)))
+    }).pipe(Effect.onExit(() => Effect.map(this.note(`end ${job.id}`), end)))
   }
 
-  #postpone(job: Entry, run: DJobs.Run<number>) {
+  private postpone(job: Entry, run: DJobs.Run<number>) {
     return Effect.gen(function* () {
       const now = yield* trueMillis
       yield* run.postpone(backoffMillis)
@@ -360,17 +358,17 @@ export class History {
   // The end ------------------------------------------------------------------------------------------------------------
 
   /** Lets the workers do all that they can. */
-  #finish() {
-    const counts = Tx.transact(Effect.forEach(this.#queues, (jobs) => jobs.counts))
+  private finish() {
+    const counts = Tx.transact(Effect.forEach(this.queues, (jobs) => jobs.counts))
     return Effect.gen({ self: this }, function* () {
-      for (const queue of this.#queues.keys())
-        if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
+      for (const queue of this.queues.keys())
+        if (this.reference.pausedAt[queue] !== undefined) yield* this.togglePause(queue)
       // A paused group shows that it starts nothing while the others finish. A hold ends by itself.
       const isPaused = ({ group, queue }: Entry) =>
         this.reference.closed.get(`${queue} ${group ?? "a"}`)?.until === Infinity
       if (this.reference.jobs.some(isPaused)) yield* Effect.sleep(100)
-      for (const job of this.reference.jobs) if (isPaused(job)) yield* this.#toggleGroup(job)
-      for (let millis = 50; millis < 60_000 + 200 * this.#conditions.slackMillis; millis *= 1.5) {
+      for (const job of this.reference.jobs) if (isPaused(job)) yield* this.toggleGroup(job)
+      for (let millis = 50; millis < 60_000 + 200 * this.conditions.slackMillis; millis *= 1.5) {
         yield* Effect.sleep(millis)
         if ((yield* counts).every(({ active, delayed, waiting }) => active + delayed + waiting === 0)) return
       }
@@ -378,10 +376,10 @@ export class History {
     })
   }
 
-  #checkEnds() {
+  private checkEnds() {
     const { reference } = this
-    const read = ({ id, queue }: Entry) => Effect.map(this.#queues[queue]!.get(id), Option.getOrUndefined)
-    const queues = this.#queues
+    const read = ({ id, queue }: Entry) => Effect.map(this.queues[queue]!.get(id), Option.getOrUndefined)
+    const queues = this.queues
     const check = Effect.fnUntraced(function* (job: Entry) {
       const stored = yield* read(job)
       const seen = (yield* Effect.forEach(queues, (jobs) =>
@@ -393,12 +391,12 @@ export class History {
     })
     const newest = reference.jobs.findLast(({ droppedAt, sharesId }) => sharesId && droppedAt === undefined)
     const jobs = reference.jobs.filter((job) => !job.sharesId || job === newest)
-    return Effect.andThen(Effect.forEach(jobs, check, { concurrency: "unbounded" }), this.#checkGroupCounts())
+    return Effect.andThen(Effect.forEach(jobs, check, { concurrency: "unbounded" }), this.checkGroupCounts())
   }
 
   /** Only parents are left unfinished. The counts of each group must agree with the list of these. */
-  #checkGroupCounts() {
-    const [queues, { reference }] = [this.#queues, this]
+  private checkGroupCounts() {
+    const [queues, { reference }] = [this.queues, this]
     const groups = Map.groupBy(this.reference.jobs, ({ group, queue }) => `${queue} ${group}`).values()
     const check = Effect.fnUntraced(function* (job: Entry) {
       const jobs = queues[job.queue]!

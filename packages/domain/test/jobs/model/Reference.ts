@@ -63,15 +63,15 @@ export class Reference {
   readonly pausedAt: Array<number | undefined> = []
   /** For each group, by `queue group`: from when until when it is paused or held, and when its handlers have started. */
   readonly closed = new Map<string, { readonly from: number; readonly until: number }>()
-  readonly #groupStarts = new Map<string, ReadonlyArray<number>>()
-  readonly #starts: ReadonlyArray<Array<number>> = [[], []]
-  readonly #limits: ReadonlyArray<Limits>
+  private readonly groupStarts = new Map<string, ReadonlyArray<number>>()
+  private readonly starts: ReadonlyArray<Array<number>> = [[], []]
+  private readonly limits: ReadonlyArray<Limits>
 
-  readonly #conditions: Conditions
+  private readonly conditions: Conditions
 
   constructor(limits: ReadonlyArray<Limits>, conditions: Conditions) {
-    this.#conditions = conditions
-    this.#limits = limits
+    this.conditions = conditions
+    this.limits = limits
   }
 
   add(planned: Planned, notBefore: number): Entry {
@@ -86,11 +86,11 @@ export class Reference {
   }
 
   start(job: Entry, now: number): void {
-    const { errorMillis, hasTrueTime, slackMillis } = this.#conditions
+    const { errorMillis, hasTrueTime, slackMillis } = this.conditions
     const isAfter = (millis: number | undefined) => millis !== undefined && now > millis + slackMillis
     const running = this.jobs.filter((other) => other.queue === job.queue && other.running > 0)
-    const { maxActive, rateMillis } = this.#limits[job.queue]!
-    const starts = this.#starts[job.queue]!
+    const { maxActive, rateMillis } = this.limits[job.queue]!
+    const starts = this.starts[job.queue]!
     const isDue = hasTrueTime ? now + errorMillis >= Math.floor(job.notBefore) : job.notBefore < Infinity
     this.require(isDue, job, `started at ${now}, before ${job.notBefore}`)
     this.require(
@@ -103,7 +103,7 @@ export class Reference {
     this.require(!isAfter(this.pausedAt[job.queue]), job, "started while its queue was paused")
     this.require(!running.some(({ id }) => id === job.id), job, "started beside a job with its id")
     this.require(running.length < maxActive, job, "started beyond maxActive")
-    const earlier = starts.at(-this.#conditions.maxStarts(2)) ?? -Infinity
+    const earlier = starts.at(-this.conditions.maxStarts(2)) ?? -Infinity
     this.require(now - earlier >= rateMillis - slackMillis, job, "started beyond the rate limit")
     for (const child of job.children) {
       // The retry of a dead child does not hold back a parent that has gone on without it.
@@ -111,26 +111,26 @@ export class Reference {
       const isDone = job.needsChildren ? child.hasSucceeded : wasDead || mayHaveEnded(child)
       this.require(isDone, job, `started before its child ${child.id}`)
     }
-    if (job.group !== undefined) this.#checkGroup(job, running)
-    if (job.group !== undefined) this.#checkGate(job, now)
+    if (job.group !== undefined) this.checkGroup(job, running)
+    if (job.group !== undefined) this.checkGate(job, now)
     starts.push(now)
     job.starts++
     job.running++
   }
 
-  #checkGate(job: Entry, now: number): void {
+  private checkGate(job: Entry, now: number): void {
     const name = `${job.queue} ${job.group}`
-    const { errorMillis, hasTrueTime, slackMillis } = this.#conditions
+    const { errorMillis, hasTrueTime, slackMillis } = this.conditions
     const { from = now, until = now } = this.closed.get(name) ?? {}
     const isOver = hasTrueTime ? now + errorMillis >= until : until < Infinity
     this.require(now <= from + slackMillis || isOver, job, "started while its group was paused or held")
-    const starts = this.#groupStarts.get(name) ?? []
-    const isApart = now - (starts.at(-this.#conditions.maxStarts(2)) ?? -Infinity) >= groupRateMillis - slackMillis
+    const starts = this.groupStarts.get(name) ?? []
+    const isApart = now - (starts.at(-this.conditions.maxStarts(2)) ?? -Infinity) >= groupRateMillis - slackMillis
     this.require(job.group !== "slow" || isApart, job, "started beyond the rate limit of its group")
-    this.#groupStarts.set(name, [...starts, now])
+    this.groupStarts.set(name, [...starts, now])
   }
 
-  #checkGroup(job: Entry, running: ReadonlyArray<Entry>): void {
+  private checkGroup(job: Entry, running: ReadonlyArray<Entry>): void {
     const limit = concurrencyOf(job.group!)
     this.require(
       running.filter(({ group }) => group === job.group).length < limit,
@@ -148,7 +148,7 @@ export class Reference {
 
   /** Checks a job after all work is done. `recorded`: how often its handler's transaction has committed. */
   checkEnd(job: Entry, state: State | undefined, recorded: number | undefined, children: ReadonlyArray<Child>): void {
-    const expected = this.#expectedState(job, children)
+    const expected = this.expectedState(job, children)
     this.require(expected.includes(state), job, `is ${state}, not ${expected.join(" or ")}`)
     this.require((recorded ?? 0) <= 1, job, `recorded its result ${recorded} times`)
     if (state === "completed") this.require(job.hasSucceeded, job, "is completed, but no handler has succeeded")
@@ -160,7 +160,7 @@ export class Reference {
       )
   }
 
-  #expectedState(job: Entry, children: ReadonlyArray<Child>): ReadonlyArray<State | undefined> {
+  private expectedState(job: Entry, children: ReadonlyArray<Child>): ReadonlyArray<State | undefined> {
     if (job.stoppedAt !== undefined) return ["cancelled", undefined]
     const isLost = children.some(({ state }) => state === "cancelled" || state === "removed")
     if (job.needsChildren && isLost) return ["dead"]

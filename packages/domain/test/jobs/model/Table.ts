@@ -47,38 +47,38 @@ const answerOf = ({ isGone, keepsResult, phase, value }: Job): Answer => {
 
 export class Table {
   /** For each id, its job and perhaps a next one. */
-  readonly #byId = new Map<string, Array<Job>>()
+  private readonly byId = new Map<string, Array<Job>>()
   /** The jobs that have joined a group, in their order. The first of each group has its slot. */
-  #joined: Array<Job> = []
-  #links: Array<Link> = []
-  readonly #keepsCompleted: boolean
+  private joined: Array<Job> = []
+  private links: Array<Link> = []
+  private readonly keepsCompleted: boolean
 
   constructor(keepsCompleted: boolean) {
-    this.#keepsCompleted = keepsCompleted
+    this.keepsCompleted = keepsCompleted
   }
 
-  #jobsOf = (id: string): Array<Job> => this.#byId.get(id) ?? []
-  newest = (id: string): Job | undefined => this.#jobsOf(id).at(-1)
-  first = (id: string): Job | undefined => this.#jobsOf(id)[0]
-  #isPending = (job: Job) => this.#links.some(({ parent, seen }) => parent === job && seen === "pending")
-  #hasSlot = (job: Job) => this.#joined.find(({ group }) => group === job.group) === job
+  private jobsOf = (id: string): Array<Job> => this.byId.get(id) ?? []
+  newest = (id: string): Job | undefined => this.jobsOf(id).at(-1)
+  first = (id: string): Job | undefined => this.jobsOf(id)[0]
+  private isPending = (job: Job) => this.links.some(({ parent, seen }) => parent === job && seen === "pending")
+  private hasSlot = (job: Job) => this.joined.find(({ group }) => group === job.group) === job
 
   get jobs(): ReadonlyArray<Job> {
-    return [...this.#byId.values()].flat().filter(({ isGone }) => !isGone)
+    return [...this.byId.values()].flat().filter(({ isGone }) => !isGone)
   }
 
   stateOf(job: Job): State {
     if (this.first(job.id) !== job) return "blocked"
     if (job.phase !== "ready") return job.phase as State
-    return this.#isPending(job) || (job.group !== undefined && !this.#hasSlot(job)) ? "blocked" : "waiting"
+    return this.isPending(job) || (job.group !== undefined && !this.hasSlot(job)) ? "blocked" : "waiting"
   }
 
-  seenBy = (id: string) => this.#links.filter(({ parent }) => parent === this.first(id)).map(({ seen }) => seen)
+  seenBy = (id: string) => this.links.filter(({ parent }) => parent === this.first(id)).map(({ seen }) => seen)
 
   // Adding -------------------------------------------------------------------------------------------------------------
 
   add(given: Given, onDuplicate: OnDuplicate): Added["outcome"] {
-    const [first, next] = this.#jobsOf(given.id)
+    const [first, next] = this.jobsOf(given.id)
     if (first === undefined || isDone(first)) {
       if (first?.isUnique) return "kept"
       this.addNew(given, [], false)
@@ -88,38 +88,38 @@ export class Table {
     newest.keepsResult ||= given.keepsResult
     const follows = first.phase === "active" || (next !== undefined && onDuplicate === "keep")
     if (first.isUnique || newest.isUnique || (!follows && onDuplicate === "keep")) return "kept"
-    const job = { ...this.#make(given), keepsResult: newest.keepsResult }
+    const job = { ...this.make(given), keepsResult: newest.keepsResult }
     const isDebounced = onDuplicate === "debounce"
     if (follows) {
       job.isDebounced = isDebounced || next?.isDebounced === true
-      this.#byId.set(given.id, [first, job])
-      if (next === undefined) this.#join(job)
-      else this.#replace(next, job, !isDebounced && next.phase === "ready" && job.phase === "ready")
+      this.byId.set(given.id, [first, job])
+      if (next === undefined) this.join(job)
+      else this.replace(next, job, !isDebounced && next.phase === "ready" && job.phase === "ready")
       return "next"
     }
-    this.#byId.set(given.id, [job])
+    this.byId.set(given.id, [job])
     if (!isDebounced) job.phase = first.phase
-    if (next !== undefined) this.#leave(next)
-    this.#replace(first, job, !isDebounced)
-    if (next !== undefined) this.#inherit(next, job)
+    if (next !== undefined) this.leave(next)
+    this.replace(first, job, !isDebounced)
+    if (next !== undefined) this.inherit(next, job)
     return isDebounced ? "debounced" : "replaced"
   }
 
   /** Adds a job whose id is free, or belongs to a job that is done. */
   addNew(given: Given, children: ReadonlyArray<string>, isOptional: boolean): void {
     const before = this.first(given.id)
-    if (before !== undefined) this.#end(before, "removed")
-    const job = this.#make(given)
-    this.#byId.set(given.id, [job])
+    if (before !== undefined) this.end(before, "removed")
+    const job = this.make(given)
+    this.byId.set(given.id, [job])
     const links = children.map((id): Link => ({ parent: job, isOptional, child: this.newest(id)!, seen: "pending" }))
-    this.#links.push(...links)
+    this.links.push(...links)
     const told = links.filter(({ child }) => isDone(child) && (child.phase !== "dead" || isOptional))
     for (const link of told) link.seen = seenOf(link.child)
     if (!isOptional && told.some(({ child }) => child.phase !== "completed")) job.phase = "dead"
-    this.#join(job)
+    this.join(job)
   }
 
-  #make(given: Given): Job {
+  private make(given: Given): Job {
     const phase = given.isDelayed ? "delayed" : "ready"
     return {
       ...given,
@@ -133,26 +133,26 @@ export class Table {
     }
   }
 
-  #replace(old: Job, job: Job, keepsPlace: boolean): void {
-    this.#inherit(old, job)
-    this.#links = this.#links.map((link) => (link.parent === old ? { ...link, parent: job } : link))
-    if (keepsPlace && old.group === job.group) this.#joined = this.#joined.map((each) => (each === old ? job : each))
-    else this.#leave(old)
-    this.#join(job)
+  private replace(old: Job, job: Job, keepsPlace: boolean): void {
+    this.inherit(old, job)
+    this.links = this.links.map((link) => (link.parent === old ? { ...link, parent: job } : link))
+    if (keepsPlace && old.group === job.group) this.joined = this.joined.map((each) => (each === old ? job : each))
+    else this.leave(old)
+    this.join(job)
   }
 
-  #inherit(old: Job, job: Job): void {
+  private inherit(old: Job, job: Job): void {
     job.waiters.push(...old.waiters.splice(0))
-    for (const link of this.#links) if (link.child === old) link.child = job
+    for (const link of this.links) if (link.child === old) link.child = job
   }
 
-  #join(job: Job): void {
-    const mayJoin = job.group !== undefined && job.phase === "ready" && !this.#isPending(job)
-    if (mayJoin && !this.#joined.includes(job)) this.#joined.push(job)
+  private join(job: Job): void {
+    const mayJoin = job.group !== undefined && job.phase === "ready" && !this.isPending(job)
+    if (mayJoin && !this.joined.includes(job)) this.joined.push(job)
   }
 
-  #leave(job: Job): void {
-    this.#joined = this.#joined.filter((each) => each !== job)
+  private leave(job: Job): void {
+    this.joined = this.joined.filter((each) => each !== job)
   }
 
   // Ending -------------------------------------------------------------------------------------------------------------
@@ -160,65 +160,65 @@ export class Table {
   endRun(job: Job, isSuccess: boolean): void {
     const { mark } = job
     job.mark = undefined
-    if (mark === "cancelled" || mark === "removed") return this.#end(job, mark)
-    if (mark === undefined && isSuccess) return this.#end(job, "completed")
-    if (mark === undefined && ++job.failures >= job.maxAttempts) return this.#end(job, "dead")
-    this.#waitAgain(job, mark !== "woken")
+    if (mark === "cancelled" || mark === "removed") return this.end(job, mark)
+    if (mark === undefined && isSuccess) return this.end(job, "completed")
+    if (mark === undefined && ++job.failures >= job.maxAttempts) return this.end(job, "dead")
+    this.waitAgain(job, mark !== "woken")
   }
 
   interruptRun(job: Job): void {
-    if (job.mark === undefined) this.#waitAgain(job, ++job.interruptions >= 4)
+    if (job.mark === undefined) this.waitAgain(job, ++job.interruptions >= 4)
     else this.endRun(job, false)
   }
 
-  #waitAgain(job: Job, isDelayed: boolean): void {
+  private waitAgain(job: Job, isDelayed: boolean): void {
     job.phase = isDelayed ? "delayed" : "ready"
-    const [, next] = this.#jobsOf(job.id)
+    const [, next] = this.jobsOf(job.id)
     if (job.phase === "ready" || !next?.isDebounced || next.mark !== undefined) return
-    this.#byId.set(job.id, [next])
-    this.#replace(job, next, false)
+    this.byId.set(job.id, [next])
+    this.replace(job, next, false)
   }
 
-  #end(job: Job, ending: Ending): void {
-    const others = this.#jobsOf(job.id).filter((each) => each !== job)
+  private end(job: Job, ending: Ending): void {
+    const others = this.jobsOf(job.id).filter((each) => each !== job)
     const next = this.first(job.id) === job ? others[0] : undefined
-    const stays = others.length === 0 && ending !== "removed" && (ending !== "completed" || this.#keepsCompleted)
+    const stays = others.length === 0 && ending !== "removed" && (ending !== "completed" || this.keepsCompleted)
     job.phase = ending
-    this.#leave(job)
-    const links = this.#links.filter(({ child, seen }) => child === job && seen === "pending")
+    this.leave(job)
+    const links = this.links.filter(({ child, seen }) => child === job && seen === "pending")
     const told = links.filter(({ isOptional }) => ending !== "dead" || isOptional)
     for (const link of told) link.seen = seenOf(job)
     for (const link of links) if (link.seen === "pending") link.child = next ?? job
     job.isGone = !stays && others.length === 0
     for (const answer of job.waiters.splice(0)) answer(answerOf(job))
-    if (!stays) this.#links = this.#links.filter(({ parent }) => parent !== job)
+    if (!stays) this.links = this.links.filter(({ parent }) => parent !== job)
     const isUsed = job.isGone && ending === "completed" && (job.isUnique || job.keepsResult)
-    this.#byId.set(job.id, stays || isUsed ? [job] : others)
-    if (next?.mark === "cancelled") this.#endMarked(next)
+    this.byId.set(job.id, stays || isUsed ? [job] : others)
+    if (next?.mark === "cancelled") this.endMarked(next)
     for (const { isOptional, parent } of told) {
       if (isDone(parent)) continue
-      if (ending !== "completed" && !isOptional) this.#end(parent, "dead")
-      else this.#join(parent)
+      if (ending !== "completed" && !isOptional) this.end(parent, "dead")
+      else this.join(parent)
     }
   }
 
-  #endMarked(job: Job): void {
+  private endMarked(job: Job): void {
     job.mark = undefined
-    this.#end(job, "cancelled")
+    this.end(job, "cancelled")
   }
 
   // What callers do ----------------------------------------------------------------------------------------------------
 
   /** `cancel` and `remove`. */
   stop(id: string, how: "cancelled" | "removed"): boolean {
-    const [first, next] = this.#jobsOf(id)
+    const [first, next] = this.jobsOf(id)
     if (first === undefined || (how === "cancelled" && isDone(first))) return false
     const [wasGone, ending] = [first.isGone, first.mark === "removed" ? "removed" : how] as const
     if (next !== undefined) {
       first.waiters.push(...next.waiters.splice(0))
-      this.#end(next, ending)
+      this.end(next, ending)
     }
-    if (first.phase !== "active") this.#end(first, ending)
+    if (first.phase !== "active") this.end(first, ending)
     else Object.assign(first, { mark: ending, isUnique: first.isUnique && ending !== "removed" })
     return !wasGone
   }
@@ -227,7 +227,7 @@ export class Table {
   cancelAlone(job: Job): boolean {
     if (isDone(job) || job.mark === "cancelled" || job.mark === "removed") return false
     if (job.phase === "active" || this.first(job.id) !== job) job.mark = "cancelled"
-    else this.#endMarked(job)
+    else this.endMarked(job)
     return true
   }
 
@@ -238,20 +238,20 @@ export class Table {
       return true
     }
     if (job === undefined || job.isGone || job.phase === "ready" || job.phase === "active") return false
-    for (const link of this.#links) {
+    for (const link of this.links) {
       const { child, parent, seen } = link
-      if (child !== job || seen === "pending" || this.#hasGoneOn(parent)) continue
+      if (child !== job || seen === "pending" || this.hasGoneOn(parent)) continue
       link.seen = "pending"
-      this.#leave(parent)
+      this.leave(parent)
     }
     Object.assign(job, { phase: "ready", failures: 0, interruptions: 0 })
-    this.#join(job)
+    this.join(job)
     return true
   }
 
-  #hasGoneOn(job: Job): boolean {
+  private hasGoneOn(job: Job): boolean {
     const isFollowed = this.newest(job.id) !== job
-    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.#hasSlot(job) || isFollowed
+    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.hasSlot(job) || isFollowed
   }
 
   awaitResult(id: string, answer: (answer: Answer) => void): void {

@@ -21,7 +21,7 @@ export class Life {
   readonly start: Start
   readonly events: ReadonlyArray<Event>
   readonly visits: ReadonlyArray<Visit>
-  readonly #all: ReadonlyArray<Life>
+  private readonly allLives: ReadonlyArray<Life>
 
   /** Returns the executions that have run, in the order of their first runs. */
   static allOf(events: ReadonlyArray<Event>): ReadonlyArray<Life> {
@@ -35,7 +35,7 @@ export class Life {
     this.start = start
     this.events = events.filter(({ life }) => life === start.life)
     this.visits = visitsOf(start.program)
-    this.#all = all
+    this.allLives = all
   }
 
   /** The events of a kind: all, or those of a node. */
@@ -72,7 +72,9 @@ export class Life {
 
   /** This life, and the earlier ones of the same child. */
   get sofar(): ReadonlyArray<Life> {
-    return this.#all.slice(0, this.#all.indexOf(this) + 1).filter(({ start }) => start.place === this.start.place)
+    return this.allLives
+      .slice(0, this.allLives.indexOf(this) + 1)
+      .filter(({ start }) => start.place === this.start.place)
   }
 
   /** The events of this life, and of the earlier ones. */
@@ -82,12 +84,12 @@ export class Life {
 
   /** When the compensations around a node have begun in any life: its own, and those around its execution in the parents. */
   undoingsOf({ attempt, node }: Visit): ReadonlyArray<number> {
-    const lives = this.#all.filter(({ start }) => start.place === this.start.place)
+    const lives = this.allLives.filter(({ start }) => start.place === this.start.place)
     const around = this.visits.filter(
       (it) => is(it.node, "compensate") && ownNodes(it.node.parts[0]!).some(({ id }) => id === node.id)
     )
     const own = around.filter((it) => attempt === undefined || (it.attempt ?? attempt) === attempt)
-    const parent = this.#all.find(({ start }) => `${start.place}/${this.start.node}` === this.start.place)
+    const parent = this.allLives.find(({ start }) => `${start.place}/${this.start.node}` === this.start.place)
     const asChild = parent?.visits.find((it) => it.node.id === this.start.node)
     return [
       ...lives.flatMap((life) => own.map((it) => life.beginOf(partOf(it, 1)))).filter(Number.isFinite),
@@ -97,11 +99,11 @@ export class Life {
 
   /** Whether this execution or one below it has such an event. */
   hasBelow(what: What): boolean {
-    return this.#all.some((it) => `${it.start.place}/`.startsWith(`${this.start.place}/`) && it.has(what))
+    return this.allLives.some((it) => `${it.start.place}/`.startsWith(`${this.start.place}/`) && it.has(what))
   }
 
   childrenAt(node: Node): ReadonlyArray<Life> {
-    return this.#all.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
+    return this.allLives.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
   }
 
   /** The children that are not detached, and those that these wait for at their own end. */

@@ -34,35 +34,35 @@ const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
 const maxResumes = 2
 
 export class Operator {
-  readonly #ledger: Writer
-  readonly #root: Start
+  private readonly ledger: Writer
+  private readonly root: Start
   /** How often each life has halted. */
-  readonly #halts = new Map<string, number>()
-  readonly #served = new Set<string>()
-  readonly #ended = new Set<string>()
+  private readonly halts = new Map<string, number>()
+  private readonly served = new Set<string>()
+  private readonly ended = new Set<string>()
 
   constructor(ledger: Writer, scenario: Scenario, life: string) {
     const { halts = false, program, seed } = scenario
-    this.#ledger = ledger
-    this.#root = { key: `${seed}`, life, place: life, program, halts, since: ledger.now() }
+    this.ledger = ledger
+    this.root = { key: `${seed}`, life, place: life, program, halts, since: ledger.now() }
   }
 
   start() {
-    const root = this.#root
-    return Effect.andThen(workflowOf(root.halts).execute(payloadOf(root), { discard: true }), this.#serve(root))
+    const root = this.root
+    return Effect.andThen(workflowOf(root.halts).execute(payloadOf(root), { discard: true }), this.serve(root))
   }
 
-  interrupt(start: Start = this.#root) {
+  interrupt(start: Start = this.root) {
     return Effect.gen({ self: this }, function* () {
-      this.#ledger.note({ what: "interrupting", life: start.life })
+      this.ledger.note({ what: "interrupting", life: start.life })
       yield* workflowOf(start.halts).interrupt(yield* idOf(start))
-      this.#ledger.note({ what: "interrupted", life: start.life })
+      this.ledger.note({ what: "interrupted", life: start.life })
     })
   }
 
-  resume(start: Start = this.#root) {
+  resume(start: Start = this.root) {
     return Effect.flatMap(idOf(start), (id) => {
-      this.#ledger.note({ what: "resuming", life: start.life })
+      this.ledger.note({ what: "resuming", life: start.life })
       return workflowOf(start.halts).resume(id)
     })
   }
@@ -71,7 +71,7 @@ export class Operator {
   executions() {
     return Effect.gen({ self: this }, function* () {
       const found = []
-      for (const address of [this.#root, ...childrenOf(this.#root.key, this.#root.program)]) {
+      for (const address of [this.root, ...childrenOf(this.root.key, this.root.program)]) {
         const shown = yield* inspect.show(address.halts ? halting! : undoing!, yield* idOf(address))
         if (shown?.payload)
           found.push({ ...shown, start: JSON.parse((shown.payload as { json: string }).json) as Start })
@@ -86,13 +86,13 @@ export class Operator {
       const found = yield* this.executions()
       for (const it of found) {
         const { life, place, since } = it.start
-        if (!this.#served.has(place)) yield* this.#serve(it.start)
+        if (!this.served.has(place)) yield* this.serve(it.start)
         if ("outcome" in it) {
-          if (!this.#ended.has(life)) this.#ledger.note({ what: "ended", life, value: it.outcome })
-          this.#ended.add(life)
-        } else if (it.state === "failed" && this.#ledger.now() > since + maxFlawMillis / 2) {
-          this.#ledger.note({ what: "halted", life, value: `${it.failure}` })
-          yield* this.#repair(it.start, it.id, `${it.failure}`)
+          if (!this.ended.has(life)) this.ledger.note({ what: "ended", life, value: it.outcome })
+          this.ended.add(life)
+        } else if (it.state === "failed" && this.ledger.now() > since + maxFlawMillis / 2) {
+          this.ledger.note({ what: "halted", life, value: `${it.failure}` })
+          yield* this.repair(it.start, it.id, `${it.failure}`)
         }
       }
       return found.every(({ state }) => state === "ended")
@@ -100,20 +100,20 @@ export class Operator {
   }
 
   /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
-  #repair(start: Start, id: string, failure: string) {
+  private repair(start: Start, id: string, failure: string) {
     return Effect.gen({ self: this }, function* () {
       const [{ life }, found] = [start, start.halts ? halting! : undoing!]
-      const halts = this.#halts.get(life) ?? 0
-      this.#halts.set(life, halts + 1)
+      const halts = this.halts.get(life) ?? 0
+      this.halts.set(life, halts + 1)
       if (failure.includes("interrupt the execution by force")) {
-        this.#ledger.note({ what: "interrupting", life })
+        this.ledger.note({ what: "interrupting", life })
         return yield* inspect.change(found, id, "abort")
       }
       if (halts === maxResumes) return yield* this.interrupt(start)
       const names: ReadonlyArray<string> = JSON.parse(`[${/--step NAME, with (".*?")\)/.exec(failure)?.[1] ?? ""}]`)
       const name = names.includes("none") ? "none" : /name it.*planned </.test(failure) ? names.at(-1) : undefined
       if (name !== undefined) {
-        this.#ledger.note({ what: "names", life, value: name })
+        this.ledger.note({ what: "names", life, value: name })
         yield* inspect.choose(found, id, [name])
       }
       yield* this.resume(start)
@@ -126,15 +126,15 @@ export class Operator {
       for (const it of found) {
         if ("outcome" in it) continue
         const value = `${it.state} ${it.failure ?? JSON.stringify(it.waitsFor)}`
-        this.#ledger.note({ what: it.state === "stalled" ? "stalled" : "hangs", life: it.start.life, value })
+        this.ledger.note({ what: it.state === "stalled" ? "stalled" : "hangs", life: it.start.life, value })
       }
     })
   }
 
   /** Sends each signal and each piece of data once, at its time. It sends nothing again to a child that starts again. */
-  #serve(start: Start) {
+  private serve(start: Start) {
     const { halts, life, place, program } = start
-    this.#served.add(place)
+    this.served.add(place)
     const send = Effect.fnUntraced({ self: this }, function* (node: Node) {
       if (node.comes === "never") return
       yield* Effect.sleep(node.comes ?? 0)
@@ -144,7 +144,7 @@ export class Operator {
       })
       if (is(node, "data")) yield* data.add([place, node.id])
       else yield* DurableDeferred.succeed(signalOf(node), { token, value: nameOf(node) })
-      this.#ledger.note({ what: "sent", life, node: node.id })
+      this.ledger.note({ what: "sent", life, node: node.id })
     })
     const awaited = ownNodes(program).filter((node) => is(node, "signal", "asking", "data"))
     return Effect.forEach(awaited, (node) => Effect.forkScoped(send(node)))

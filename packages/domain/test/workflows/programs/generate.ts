@@ -18,131 +18,131 @@ const handled: ReadonlyArray<Kind> = ["wrap", "compensate", "catch", "catchCause
 const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
 
 class Programs {
-  readonly #random: Prng
+  private readonly random: Prng
   /** Each program uses only some kinds, so that these meet each other often. */
-  readonly #leaves: ReadonlyArray<Kind>
-  readonly #branches: ReadonlyArray<Kind>
-  readonly #mistakes: ReadonlyArray<Kind>
-  #nodes = 0
+  private readonly leaves: ReadonlyArray<Kind>
+  private readonly branches: ReadonlyArray<Kind>
+  private readonly mistakes: ReadonlyArray<Kind>
+  private nodes = 0
 
   constructor(random: Prng) {
-    this.#random = random
-    this.#leaves = ["step", "transaction", ...leaves.filter(() => random.chance(0.6))]
-    this.#branches = ["sequence", ...[...lists, ...wrappers, ...handled].filter(() => random.chance(0.4))]
-    this.#mistakes = mistakes.filter(() => random.chance(0.06))
+    this.random = random
+    this.leaves = ["step", "transaction", ...leaves.filter(() => random.chance(0.6))]
+    this.branches = ["sequence", ...[...lists, ...wrappers, ...handled].filter(() => random.chance(0.4))]
+    this.mistakes = mistakes.filter(() => random.chance(0.06))
   }
 
   /** A wait after the rest causes a replay, and a failure shows what is undone. */
   program(size: number, place: Place = {}): Node {
-    const random = this.#random
-    const parts = random.chance(0.3) ? [this.#tree(1, place)] : []
-    parts.push(this.#tree(size, place))
-    if (random.chance(0.4)) parts.push(this.#leaf(random.pick(["sleep", "signal", "transaction"]), place))
-    if (random.chance(0.3)) parts.push(this.#node("fail"))
-    return parts.length === 1 ? parts[0]! : this.#node("sequence", parts)
+    const random = this.random
+    const parts = random.chance(0.3) ? [this.tree(1, place)] : []
+    parts.push(this.tree(size, place))
+    if (random.chance(0.4)) parts.push(this.leaf(random.pick(["sleep", "signal", "transaction"]), place))
+    if (random.chance(0.3)) parts.push(this.node("fail"))
+    return parts.length === 1 ? parts[0]! : this.node("sequence", parts)
   }
 
   /** A child fails for a while, after some work and before more. So its parent is resumed. */
   family(size: number): Node {
-    const random = this.#random
-    const fails = this.#node("step", [], { flaw: { kind: "error", until: random.pick([1_500, maxFlawMillis]) } })
-    const work = this.#tree(size, {})
-    const first = this.#node(random.chance(0.7) ? "sequence" : "all", [work, fails])
-    const own = this.#node("sequence", [this.#tree(1, {}), first, this.#tree(1, {})])
-    const child = this.#node("child", [random.chance(0.2) ? this.family(size - 2) : own])
-    return random.chance(0.2) ? this.#node("wrap", [child, this.#node("step")]) : child
+    const random = this.random
+    const fails = this.node("step", [], { flaw: { kind: "error", until: random.pick([1_500, maxFlawMillis]) } })
+    const work = this.tree(size, {})
+    const first = this.node(random.chance(0.7) ? "sequence" : "all", [work, fails])
+    const own = this.node("sequence", [this.tree(1, {}), first, this.tree(1, {})])
+    const child = this.node("child", [random.chance(0.2) ? this.family(size - 2) : own])
+    return random.chance(0.2) ? this.node("wrap", [child, this.node("step")]) : child
   }
 
   /** Together, these steps take longer than the grace of a worker. */
   afterSlowSteps(rest: Node): Node {
-    return this.#node("sequence", [...[2_500, 2_500].map((millis) => this.#node("step", [], { millis })), rest])
+    return this.node("sequence", [...[2_500, 2_500].map((millis) => this.node("step", [], { millis })), rest])
   }
 
-  #node(kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node {
-    return { kind, id: ++this.#nodes, parts, ...options }
+  private node(kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node {
+    return { kind, id: ++this.nodes, parts, ...options }
   }
 
   /** Times are often close to each other, so that races are tight. */
-  #millis(): number {
-    return this.#random.pick([1, 1, 200, 1_200, 1_200, 2_500]) + this.#random.below(40)
+  private millis(): number {
+    return this.random.pick([1, 1, 200, 1_200, 1_200, 2_500]) + this.random.below(40)
   }
 
-  #flaw(kind: Kind, { inRetry }: Place): Flaw {
-    const random = this.#random
+  private flaw(kind: Kind, { inRetry }: Place): Flaw {
+    const random = this.random
     const until = random.pick([300, 1_500, maxFlawMillis])
     if (random.chance(0.2)) return { kind: random.chance(0.5) || kind === "item" ? "outage" : "interrupt", until }
     const end = random.pick([{}, { until }, inRetry ? { attempts: random.between(1, 2) } : { until }])
     return { kind: random.chance(0.8) ? "error" : "defect", ...end }
   }
 
-  #leaf(kind: Kind, place: Place): Node {
-    const random = this.#random
+  private leaf(kind: Kind, place: Place): Node {
+    const random = this.random
     if (kind === "sleep")
-      return this.#node(kind, [], { millis: this.#millis(), ...(random.chance(0.2) && { inMemory: true }) })
-    if (kind === "asking") return this.#node(kind, [], { comes: this.#millis() })
+      return this.node(kind, [], { millis: this.millis(), ...(random.chance(0.2) && { inMemory: true }) })
+    if (kind === "asking") return this.node(kind, [], { comes: this.millis() })
     if (kind === "signal" || kind === "data")
-      return this.#node(kind, [], { comes: place.inLimit && random.chance(0.3) ? "never" : this.#millis() })
-    return this.#node(kind, [], {
-      ...(random.chance(0.5) && { millis: kind === "transaction" ? random.between(1, 40) : this.#millis() }),
-      ...(random.chance(place.inRetry ? 0.6 : 0.2) && { flaw: this.#flaw(kind, place) })
+      return this.node(kind, [], { comes: place.inLimit && random.chance(0.3) ? "never" : this.millis() })
+    return this.node(kind, [], {
+      ...(random.chance(0.5) && { millis: kind === "transaction" ? random.between(1, 40) : this.millis() }),
+      ...(random.chance(place.inRetry ? 0.6 : 0.2) && { flaw: this.flaw(kind, place) })
     })
   }
 
   /** A compensation or a finalizer. It succeeds in the end. */
-  #cleanup({ inRetry }: Place, mayFail: boolean): Node {
-    const random = this.#random
+  private cleanup({ inRetry }: Place, mayFail: boolean): Node {
+    const random = this.random
     const flaw: Flaw = { kind: random.pick(["error", "error", "defect", "outage"]), until: maxFlawMillis }
-    const step = this.#node(random.pick(["step", "transaction"]), [], mayFail && random.chance(0.12) && { flaw })
-    if (step.flaw && !inRetry && random.chance(0.4)) return this.#node("retry", [step], { millis: this.#millis() })
+    const step = this.node(random.pick(["step", "transaction"]), [], mayFail && random.chance(0.12) && { flaw })
+    if (step.flaw && !inRetry && random.chance(0.4)) return this.node("retry", [step], { millis: this.millis() })
     if (random.chance(0.85)) return step
-    return this.#node("sequence", [this.#leaf(random.pick(["sleep", "signal", "data"]), {}), step])
+    return this.node("sequence", [this.leaf(random.pick(["sleep", "signal", "data"]), {}), step])
   }
 
-  #tree(size: number, place: Place): Node {
-    const random = this.#random
-    const node = size <= 1 ? this.#leaf(random.pick(this.#leaves), place) : this.#branch(size, place)
+  private tree(size: number, place: Place): Node {
+    const random = this.random
+    const node = size <= 1 ? this.leaf(random.pick(this.leaves), place) : this.branch(size, place)
     const isUndone = is(node, "step", "transaction", "data", "asking", "item", "child", "retry") && random.chance(0.5)
-    const whole = isUndone ? this.#node("compensate", [node, this.#cleanup(place, true)]) : node
+    const whole = isUndone ? this.node("compensate", [node, this.cleanup(place, true)]) : node
     return is(node, "step", "transaction") && random.chance(0.1) ? { ...whole, pause: random.between(1, 40) } : whole
   }
 
-  #branch(size: number, place: Place): Node {
-    const random = this.#random
-    const kind = random.pick([...this.#branches, ...this.#mistakes].filter((it) => it !== "retry" || !place.inRetry))
-    const body = (inner = place) => this.#tree(random.chance(0.3) ? 1 : size - 1, inner)
+  private branch(size: number, place: Place): Node {
+    const random = this.random
+    const kind = random.pick([...this.branches, ...this.mistakes].filter((it) => it !== "retry" || !place.inRetry))
+    const body = (inner = place) => this.tree(random.chance(0.3) ? 1 : size - 1, inner)
     switch (kind) {
       case "limit":
-        return this.#node(kind, [body({ ...place, inLimit: true })], { millis: this.#millis() })
+        return this.node(kind, [body({ ...place, inLimit: true })], { millis: this.millis() })
       case "retry":
-        return this.#node(kind, [body({ ...place, inRetry: true })], {
-          ...(random.chance(0.7) && { millis: this.#millis() }),
+        return this.node(kind, [body({ ...place, inRetry: true })], {
+          ...(random.chance(0.7) && { millis: this.millis() }),
           ...(random.chance(0.5) && { named: true })
         })
       case "child":
       case "discarded":
       case "detached": {
         const program = this.program(size - 2, { inLimit: kind === "child" && place.inLimit === true })
-        return this.#node(kind, [program], random.chance(0.15) && { halts: true })
+        return this.node(kind, [program], random.chance(0.15) && { halts: true })
       }
       case "lock":
-        return this.#node(kind, [body()])
+        return this.node(kind, [body()])
       case "loop":
-        return this.#node(kind, [this.#leaf(random.pick(["step", "transaction", "sleep", "signal"]), place)])
+        return this.node(kind, [this.leaf(random.pick(["step", "transaction", "sleep", "signal"]), place)])
       case "wrap":
-        return this.#node(kind, [body(), this.#node("step")])
+        return this.node(kind, [body(), this.node("step")])
       case "catch":
       case "catchCause":
-        return this.#node(kind, [body(), this.#tree(size / 3, place)])
+        return this.node(kind, [body(), this.tree(size / 3, place)])
       case "compensate":
       case "onError":
       case "ensuring":
-        return this.#node(kind, [body(), this.#cleanup(place, kind === "compensate")])
+        return this.node(kind, [body(), this.cleanup(place, kind === "compensate")])
       default: {
         const length = random.between(2, kind === "all" ? 4 : 3)
         const parts = Array.from({ length }, () =>
-          this.#tree(random.between(1, Math.ceil(size / length) + Number(size > 2)), place)
+          this.tree(random.between(1, Math.ceil(size / length) + Number(size > 2)), place)
         )
-        return this.#node(kind, parts, kind === "all" && length > 2 && random.chance(0.6) && { concurrency: 2 })
+        return this.node(kind, parts, kind === "all" && length > 2 && random.chance(0.6) && { concurrency: 2 })
       }
     }
   }

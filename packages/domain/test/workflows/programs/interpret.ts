@@ -92,53 +92,53 @@ const factOf = (exit: Exit.Exit<string, string>): Pick<Fact, "what" | "value"> =
 
 /** One run of an execution. */
 class Run {
-  readonly #ledger: Writer
-  readonly #start: Start
-  readonly #change: Change | undefined
-  readonly #run: string
+  private readonly ledger: Writer
+  private readonly start: Start
+  private readonly change: Change | undefined
+  private readonly run: string
 
   constructor(ledger: Writer, start: Start, change: Change | undefined) {
-    this.#ledger = ledger
-    this.#start = start
-    this.#change = change
-    this.#run = ledger.unique()
-    ledger.note({ what: "runs", life: start.life, run: this.#run, value: JSON.stringify(start) })
+    this.ledger = ledger
+    this.start = start
+    this.change = change
+    this.run = ledger.unique()
+    ledger.note({ what: "runs", life: start.life, run: this.run, value: JSON.stringify(start) })
   }
 
   code(node: Node): Code {
-    return this.#withTask(node, (task) => {
-      const { note } = this.#ledger
+    return this.withTask(node, (task) => {
+      const { note } = this.ledger
       const observed = Effect.suspend(() => {
         note({ ...task.where, what: "enters" })
-        const code = this.#construct(task)
+        const code = this.construct(task)
         return Effect.onExit(node.pause === undefined ? code : Effect.delay(code, node.pause), (exit) =>
           Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
         )
       })
-      if (this.#change?.node !== node.id || this.#change.kind === "retype") return observed
-      const { kind } = this.#change
+      if (this.change?.node !== node.id || this.change.kind === "retype") return observed
+      const { kind } = this.change
       note({ ...task.where, what: "differs", value: kind })
       if (kind === "add") return Effect.andThen(Activity.make({ name: "added", execute: Effect.void }), observed)
       return kind === "remove" ? Effect.succeed("removed") : Effect.die("planned bug")
     })
   }
 
-  #withTask(node: Node, use: (task: Task) => Code): Code {
-    const { life, place, since } = this.#start
+  private withTask(node: Node, use: (task: Task) => Code): Code {
+    const { life, place, since } = this.start
     return Activity.CurrentAttempt.use((attempt) =>
-      use({ node, since, place, where: { life, run: this.#run, node: node.id, attempt } })
+      use({ node, since, place, where: { life, run: this.run, node: node.id, attempt } })
     )
   }
 
-  #activity(node: Node) {
-    const execute = this.#withTask(node, (task) => {
-      const act = work(this.#ledger, task)
+  private activity(node: Node) {
+    const execute = this.withTask(node, (task) => {
+      const act = work(this.ledger, task)
       if (is(node, "asking")) return Effect.andThen(DurableDeferred.await(signalOf(node)), act)
       if (!is(node, "data")) return act
       return Effect.andThen(Effect.orDie(Tx.transact(Effect.flatMap(data.has([task.place, node.id]), Tx.check))), act)
     })
     // The new Schema reads only what this code has made. The old Schema reads both.
-    const isRetyped = this.#change?.node === node.id && this.#change.kind === "retype"
+    const isRetyped = this.change?.node === node.id && this.change.kind === "retype"
     const retyped = isRetyped && {
       success: Schema.String.check(Schema.isPattern(/!$/)),
       execute: Effect.map(execute, (it) => `${it}!`)
@@ -147,19 +147,19 @@ class Run {
     return is(node, "transaction", "data") ? activity.annotate(ClusterSchema.WithTransaction, true) : activity
   }
 
-  #retry(node: Node): Code {
+  private retry(node: Node): Code {
     const body = node.parts[0]!
     if (node.millis === undefined) return Activity.retry(this.code(body), { times: 2 })
     const policy = { times: 2, schedule: Schedule.spaced(node.millis) }
     return node.named || !is(body, "step", "transaction")
       ? Activity.retry(this.code(body), { ...policy, name: nameOf(node) })
-      : Activity.retry(this.#activity(body), policy)
+      : Activity.retry(this.activity(body), policy)
   }
 
-  #child({ node, place, since, where }: Task): Code {
+  private child({ node, place, since, where }: Task): Code {
     const halts = node.halts === true
     // The first payload counts. So `life` changes only if the child starts again.
-    const [key, life] = [`${this.#start.key}/${node.id}`, `${where.life}/${this.#ledger.unique()}`]
+    const [key, life] = [`${this.start.key}/${node.id}`, `${where.life}/${this.ledger.unique()}`]
     const payload = payloadOf({
       key,
       life,
@@ -174,7 +174,7 @@ class Run {
     return Effect.as(workflowOf(halts).execute(payload, { discard: true, detached: is(node, "detached") }), "started")
   }
 
-  #construct(task: Task): Code {
+  private construct(task: Task): Code {
     const { node } = task
     const name = `${nameOf(node)} ${task.where.attempt}`
     const parts = node.parts.map((part) => this.code(part))
@@ -187,7 +187,7 @@ class Run {
       case "transaction":
       case "data":
       case "asking":
-        return this.#activity(node)
+        return this.activity(node)
       case "item":
         return DurableQueue.process(items, { key: nameOf(node), json: JSON.stringify(task) })
       case "signal":
@@ -209,17 +209,17 @@ class Run {
       case "limit":
         return DurableDeferred.raceAll({ name, ...texts, effects: [body, Effect.as(sleep(), nameOf(node))] })
       case "retry":
-        return this.#retry(node)
+        return this.retry(node)
       case "child":
       case "discarded":
       case "detached":
-        return this.#child(task)
+        return this.child(task)
       case "compensate":
         return Workflow.withCompensation(body, cleanup)
       case "loop":
         return Effect.andThen(body, body)
       case "lock": {
-        const locked = Effect.sync(() => this.#ledger.note({ ...task.where, what: "locks" }))
+        const locked = Effect.sync(() => this.ledger.note({ ...task.where, what: "locks" }))
         return Effect.flatten(
           Effect.orDie(Lock.write([task.where.life, node.id]).withLock(Effect.exit(Effect.andThen(locked, body))))
         )

@@ -47,10 +47,10 @@ const maxOperations = 2_000_000
 /** A busy loop lets almost no simulated time pass. So this simulation stops all fibers after too many operations. */
 class LimitedSim extends Sim {
   onLimit = () => {}
-  #operations = 0
+  private operations = 0
 
   override shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    return ++this.#operations > maxOperations || super.shouldYield(fiber)
+    return ++this.operations > maxOperations || super.shouldYield(fiber)
   }
 
   override makeDispatcher(): SchedulerDispatcher {
@@ -58,7 +58,7 @@ class LimitedSim extends Sim {
     return {
       flush,
       scheduleTask: (task, priority) =>
-        this.#operations > maxOperations ? this.onLimit() : scheduleTask(task, priority)
+        this.operations > maxOperations ? this.onLimit() : scheduleTask(task, priority)
     }
   }
 }
@@ -69,58 +69,58 @@ interface Worker {
 }
 
 class World {
-  readonly #scenario: Scenario
-  readonly #sim: Sim
-  readonly #random: Prng
-  readonly #server = MemoryBackend.make()
+  private readonly scenario: Scenario
+  private readonly sim: Sim
+  private readonly random: Prng
+  private readonly server = MemoryBackend.make()
   readonly events: Array<Event> = []
-  readonly #workers = new Set<Worker>()
+  private readonly workers = new Set<Worker>()
   /** For each incident, the worker whose commit has set it off. */
-  readonly #triggers: ReadonlyMap<Incident, Deferred.Deferred<Worker>>
-  #change: Change | undefined
-  #commits = 0
-  #words = 0
-  #lastMillis = 0
-  #awayUntil = 0
-  #isOver = false
+  private readonly triggers: ReadonlyMap<Incident, Deferred.Deferred<Worker>>
+  private change: Change | undefined
+  private commits = 0
+  private words = 0
+  private lastMillis = 0
+  private awayUntil = 0
+  private isOver = false
 
-  readonly #ledger: Writer = {
-    now: () => (this.#lastMillis = Math.max(this.#lastMillis + 1e-6, this.#sim.elapsedMillis)),
-    unique: () => `${++this.#words}`,
-    note: (fact) => void this.events.push({ ...fact, at: this.#ledger.now() })
+  private readonly ledger: Writer = {
+    now: () => (this.lastMillis = Math.max(this.lastMillis + 1e-6, this.sim.elapsedMillis)),
+    unique: () => `${++this.words}`,
+    note: (fact) => void this.events.push({ ...fact, at: this.ledger.now() })
   }
 
   constructor(scenario: Scenario, sim: Sim) {
-    this.#scenario = scenario
-    this.#sim = sim
-    this.#random = new Prng(scenario.seed).fork()
-    this.#triggers = new Map(scenario.incidents.map((incident) => [incident, Deferred.makeUnsafe()]))
+    this.scenario = scenario
+    this.sim = sim
+    this.random = new Prng(scenario.seed).fork()
+    this.triggers = new Map(scenario.incidents.map((incident) => [incident, Deferred.makeUnsafe()]))
   }
 
   play() {
     const rounds = Effect.gen({ self: this }, function* () {
-      yield* this.#startWorkers()
-      const first = new Operator(this.#ledger, this.#scenario, "first")
-      for (const incident of this.#scenario.incidents) yield* Effect.forkScoped(this.#cause(incident, first))
-      if ((yield* this.#round(first)) && this.#scenario.expires) {
+      yield* this.startWorkers()
+      const first = new Operator(this.ledger, this.scenario, "first")
+      for (const incident of this.scenario.incidents) yield* Effect.forkScoped(this.cause(incident, first))
+      if ((yield* this.round(first)) && this.scenario.expires) {
         const haveExpired = Effect.map(first.executions(), (left) => left.length === 0)
         yield* Effect.sleep(keepMillis - afterMillis)
-        if (yield* this.#until(haveExpired)) yield* this.#round(new Operator(this.#ledger, this.#scenario, "second"))
-        else this.#ledger.note({ what: "hangs", life: "first", value: "never expires" })
+        if (yield* this.until(haveExpired)) yield* this.round(new Operator(this.ledger, this.scenario, "second"))
+        else this.ledger.note({ what: "hangs", life: "first", value: "never expires" })
       }
       return merge(this.events, yield* committed.values())
     })
-    return Effect.flatMap(openProcess(this.#server), ({ run }) =>
-      run(Effect.provide(Effect.scoped(rounds), this.#engine()))
-    ).pipe(Effect.ensuring(Effect.sync(() => (this.#isOver = true))), Effect.scoped)
+    return Effect.flatMap(openProcess(this.server), ({ run }) =>
+      run(Effect.provide(Effect.scoped(rounds), this.engine()))
+    ).pipe(Effect.ensuring(Effect.sync(() => (this.isOver = true))), Effect.scoped)
   }
 
-  #engine() {
-    const grace = this.#scenario.incidents.some(({ kind }) => kind === "stop") ? graceMillis : 100
-    return engine({ grace, ...(this.#scenario.expires && { keep: keepMillis }) })
+  private engine() {
+    const grace = this.scenario.incidents.some(({ kind }) => kind === "stop") ? graceMillis : 100
+    return engine({ grace, ...(this.scenario.expires && { keep: keepMillis }) })
   }
 
-  #until<E, R>(condition: Effect.Effect<boolean, E, R>) {
+  private until<E, R>(condition: Effect.Effect<boolean, E, R>) {
     return Effect.gen(function* () {
       for (let waited = 0; waited < maxMillis;) {
         const pause = Math.min(600 + waited / 3, keepMillis / 2)
@@ -131,69 +131,69 @@ class World {
     })
   }
 
-  #round(operator: Operator) {
+  private round(operator: Operator) {
     return Effect.gen({ self: this }, function* () {
       yield* operator.start()
-      const hasEnded = yield* this.#until(operator.tend())
+      const hasEnded = yield* this.until(operator.tend())
       // Later incidents would only cost time.
-      this.#commits = Infinity
+      this.commits = Infinity
       if (!hasEnded) yield* operator.giveUp()
-      else if (allNodes(this.#scenario.program).some((node) => is(node, "data", "item")))
+      else if (allNodes(this.scenario.program).some((node) => is(node, "data", "item")))
         yield* Effect.sleep(afterMillis)
       return hasEnded
     })
   }
 
-  #cause(incident: Incident, operator: Operator) {
+  private cause(incident: Incident, operator: Operator) {
     return Effect.gen({ self: this }, function* () {
       const { change, delay, kind, millis = 0 } = incident
-      const worker = yield* Deferred.await(this.#triggers.get(incident)!)
+      const worker = yield* Deferred.await(this.triggers.get(incident)!)
       if (delay !== undefined) yield* Effect.sleep(delay)
       if (kind === "interrupt") yield* operator.interrupt()
       else if (kind === "resume") yield* operator.resume()
-      else if (kind === "outage") this.#awayUntil = this.#sim.elapsedMillis + millis
+      else if (kind === "outage") this.awayUntil = this.sim.elapsedMillis + millis
       else if (kind === "kill") {
         worker.isDead = true
-        this.#workers.delete(worker)
-        yield* Effect.delay(this.#startWorkers(), millis)
+        this.workers.delete(worker)
+        yield* Effect.delay(this.startWorkers(), millis)
       } else {
-        yield* this.#deploy(change, millis)
-        if (change !== undefined) yield* Effect.delay(this.#deploy(undefined, 0), deployMillis)
+        yield* this.deploy(change, millis)
+        if (change !== undefined) yield* Effect.delay(this.deploy(undefined, 0), deployMillis)
       }
     })
   }
 
-  #deploy(change: Change | undefined, pauseMillis: number) {
+  private deploy(change: Change | undefined, pauseMillis: number) {
     return Effect.suspend(() => {
-      this.#change = change
-      for (const { fiber } of this.#workers) fiber!.interruptUnsafe()
-      this.#workers.clear()
-      return Effect.delay(this.#startWorkers(), pauseMillis)
+      this.change = change
+      for (const { fiber } of this.workers) fiber!.interruptUnsafe()
+      this.workers.clear()
+      return Effect.delay(this.startWorkers(), pauseMillis)
     })
   }
 
-  #startWorkers() {
+  private startWorkers() {
     return Effect.gen({ self: this }, function* () {
-      while (this.#workers.size < (this.#scenario.twoWorkers ? 2 : 1)) {
+      while (this.workers.size < (this.scenario.twoWorkers ? 2 : 1)) {
         const worker: Worker = { isDead: false }
-        this.#workers.add(worker)
-        worker.fiber = yield* Effect.forkDetach(this.#work(worker))
+        this.workers.add(worker)
+        worker.fiber = yield* Effect.forkDetach(this.work(worker))
       }
     })
   }
 
   /** A dead worker runs no finalizer. Its sleeps never end, and it reaches neither the store nor the ledger. */
-  #work(worker: Worker) {
-    const [server, sim] = [this.#server, this.#sim]
-    const ifAlive = Effect.suspend(() => (worker.isDead || this.#isOver ? Effect.never : Effect.void))
+  private work(worker: Worker) {
+    const [server, sim] = [this.server, this.sim]
+    const ifAlive = Effect.suspend(() => (worker.isDead || this.isOver ? Effect.never : Effect.void))
     const clock: Clock.Clock = { ...sim.clock, sleep: (duration) => Effect.andThen(sim.clock.sleep(duration), ifAlive) }
-    const way = Effect.suspend(() => Effect.sleep(this.#random.between(1, this.#scenario.latency ?? 1)))
+    const way = Effect.suspend(() => Effect.sleep(this.random.between(1, this.scenario.latency ?? 1)))
     const unlessAway = (error: StoreError.StoreError) =>
-      Effect.suspend(() => (sim.elapsedMillis < this.#awayUntil ? Effect.fail(error) : Effect.void))
+      Effect.suspend(() => (sim.elapsedMillis < this.awayUntil ? Effect.fail(error) : Effect.void))
     const counted = Effect.sync(() => {
-      this.#commits++
-      for (const [{ commits }, trigger] of this.#triggers)
-        if (commits === this.#commits) Deferred.doneUnsafe(trigger, Effect.succeed(worker))
+      this.commits++
+      for (const [{ commits }, trigger] of this.triggers)
+        if (commits === this.commits) Deferred.doneUnsafe(trigger, Effect.succeed(worker))
     })
     const backend = remote(
       {
@@ -203,8 +203,8 @@ class World {
       },
       { there: Effect.andThen(way, unlessAway(away)), back: way }
     )
-    const ledger: Writer = { ...this.#ledger, note: (fact) => (worker.isDead ? undefined : this.#ledger.note(fact)) }
-    const layer = Layer.fresh(Layer.provide(workers(ledger, this.#scenario, this.#change), this.#engine()))
+    const ledger: Writer = { ...this.ledger, note: (fact) => (worker.isDead ? undefined : this.ledger.note(fact)) }
+    const layer = Layer.fresh(Layer.provide(workers(ledger, this.scenario, this.change), this.engine()))
     return Effect.flatMap(openProcess(backend), ({ run }) => run(Layer.launch(layer))).pipe(
       Effect.scoped,
       Effect.provideService(Clock.Clock, clock)

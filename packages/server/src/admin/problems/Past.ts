@@ -24,7 +24,7 @@ export const sumOf = (all: ReadonlyArray<Stats>): Stats | undefined => (all.leng
 export class Past {
   readonly recent: InspectHistory.History
   readonly all: ReadonlyArray<Track>
-  readonly #byName: ReadonlyMap<string, ReadonlyArray<Track>>
+  private readonly byName: ReadonlyMap<string, ReadonlyArray<Track>>
 
   constructor(minutes: InspectHistory.History, days: InspectHistory.History) {
     this.recent = { ...minutes, steps: minutes.steps.slice(-recentMillis / minutes.stepMillis) }
@@ -35,12 +35,12 @@ export class Past {
       days: own.filter(({ course }) => course !== undefined),
       recent: recent.get(id) ?? []
     }))
-    this.#byName = Map.groupBy(this.all, ({ total }) => idOf(total))
+    this.byName = Map.groupBy(this.all, ({ total }) => idOf(total))
   }
 
   /** The tracks of all parts of a collection. */
   parts(kind: Kind, name: string): ReadonlyArray<Track> {
-    return this.#byName.get(idOf({ kind, name })) ?? []
+    return this.byName.get(idOf({ kind, name })) ?? []
   }
 
   of(kind: Kind, name: string, part = ""): Track | undefined {

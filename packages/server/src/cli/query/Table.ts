@@ -59,78 +59,78 @@ export class Table {
   readonly schemas: ReadonlyArray<Entries.StoredSchema>
   readonly columns: ReadonlyArray<Column>
   readonly redactKey: Redact
-  readonly #redactValue: Redact
-  readonly #reveal: boolean
-  readonly #keys: ValueReader
+  private readonly redactValue: Redact
+  private readonly reveal: boolean
+  private readonly keys: ValueReader
   /** By the number of the Schema, the current one first. Empty for a set. */
-  readonly #values: ReadonlyMap<number, Values>
+  private readonly values: ReadonlyMap<number, Values>
 
   constructor(name: string, collection: string, schemas: ReadonlyArray<Entries.StoredSchema>, reveal: boolean) {
     this.name = name
     this.collection = collection
     this.schemas = schemas
-    this.#reveal = reveal
+    this.reveal = reveal
     // What any Schema has as a secret is hidden in the entries of all Schemas.
     this.redactKey = reveal ? (json) => json : redactor(schemas.map(({ key }) => key))
-    this.#redactValue = reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
-    this.#keys = ValueReader.of(schemas.at(-1)!.key)
-    this.#values = new Map(
+    this.redactValue = reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
+    this.keys = ValueReader.of(schemas.at(-1)!.key)
+    this.values = new Map(
       schemas.toReversed().flatMap(({ isRetired, number, value }) => {
         const reader = value && ValueReader.of(value)
         return reader === undefined ? [] : [[number, { isRetired, reader, fields: fieldsOf(reader.members) }] as const]
       })
     )
-    this.columns = this.#columns()
+    this.columns = this.ownColumns()
   }
 
   /** Fields keep their names. The other columns give way to them. */
-  #columns(): ReadonlyArray<Column> {
-    const inUse = [...this.#values.values()].filter(({ isRetired }) => !isRetired)
+  private ownColumns(): ReadonlyArray<Column> {
+    const inUse = [...this.values.values()].filter(({ isRetired }) => !isRetired)
     const fields = [...new Set(inUse.flatMap((values) => values.fields ?? []))]
     const names = distinctNames(fields)
     const whole = ({ fields, reader }: Values) => (fields === undefined ? reader.members : [])
     const schema: Column = { from: "schema", name: freeName("_schema", names), type: "integer", isHidden: false }
     return [
-      ...this.#keyColumns(names),
+      ...this.keyColumns(names),
       ...fields.map((field, i) =>
-        this.#valueColumn({ from: "field", field }, names[i]!, ({ reader }) =>
+        this.valueColumn({ from: "field", field }, names[i]!, ({ reader }) =>
           reader.membersAt(field, structsOf(reader))
         )
       ),
       ...(inUse.some((values) => values.fields === undefined)
-        ? [this.#valueColumn({ from: "value" }, freeName("value", names), whole)]
+        ? [this.valueColumn({ from: "value" }, freeName("value", names), whole)]
         : []),
       ...(inUse.length > 1 ? [schema] : [])
     ]
   }
 
-  #keyColumns(taken: ReadonlyArray<string>): ReadonlyArray<Column> {
-    const { members } = this.#keys
+  private keyColumns(taken: ReadonlyArray<string>): ReadonlyArray<Column> {
+    const { members } = this.keys
     const length = lengthOf(members)
     return (length === undefined ? [undefined] : [...Array(length).keys()]).map((index) => {
-      const own = index === undefined ? members : this.#keys.membersAt(String(index), members)
+      const own = index === undefined ? members : this.keys.membersAt(String(index), members)
       const name = freeName(index === undefined ? "key" : `key${index + 1}`, taken)
-      return { from: "key", index, name, type: commonType(own), isHidden: this.#hides(own) }
+      return { from: "key", index, name, type: commonType(own), isHidden: this.hides(own) }
     })
   }
 
-  #valueColumn(origin: Origin, name: string, membersIn: (values: Values) => ReadonlyArray<Member>): Column {
-    const all = [...this.#values.values()]
+  private valueColumn(origin: Origin, name: string, membersIn: (values: Values) => ReadonlyArray<Member>): Column {
+    const all = [...this.values.values()]
     const type = commonType(all.filter(({ isRetired }) => !isRetired).flatMap(membersIn))
-    return { ...origin, name, type, isHidden: this.#hides(all.flatMap(membersIn)) }
+    return { ...origin, name, type, isHidden: this.hides(all.flatMap(membersIn)) }
   }
 
-  #hides(members: ReadonlyArray<Member>): boolean {
-    return !this.#reveal && members.some(({ isSecret }) => isSecret)
+  private hides(members: ReadonlyArray<Member>): boolean {
+    return !this.reveal && members.some(({ isSecret }) => isSecret)
   }
 
   /** Returns a value for each column. Throws if the entry can't be decoded. */
   rowOf(entry: Entries.Entry): ReadonlyArray<Plain> {
-    const key = this.#keys.read(this.redactKey(entry.key))
+    const key = this.keys.read(this.redactKey(entry.key))
     const json = entry.value()
-    const values = this.#values.get(entry.schema)
+    const values = this.values.get(entry.schema)
     if (values?.isRetired === true) throw new TypeError("its Schema is retired, and should have no entries")
-    const value = values?.reader.read(this.#redactValue(json)) ?? null
+    const value = values?.reader.read(this.redactValue(json)) ?? null
     return this.columns.map((column): Plain => {
       switch (column.from) {
         case "key":

@@ -21,27 +21,27 @@ export class TableCopy {
   readonly entries = new Map<number, number>()
   /** How many odd values each column has, at any depth. */
   readonly oddities: ReadonlyMap<Column, Map<Oddity, number>>
-  readonly #database: Database
-  readonly #reports: ReadonlyArray<(oddity: Oddity) => void>
-  readonly #untyped = new Set<Column>()
-  readonly #insert: StatementSync
+  private readonly database: Database
+  private readonly reports: ReadonlyArray<(oddity: Oddity) => void>
+  private readonly untyped = new Set<Column>()
+  private readonly insert: StatementSync
 
   /** Makes the table. All methods throw the errors of SQLite. */
   constructor(database: Database, table: Table) {
     this.table = table
-    this.#database = database
+    this.database = database
     this.oddities = new Map(table.columns.map((column) => [column, new Map()]))
-    this.#reports = Array.from(this.oddities.values(), (counts) => (oddity: Oddity) => increment(counts, oddity))
-    this.#create()
-    this.#insert = database.prepare(`INSERT INTO ${quoted(table.name)} VALUES (${table.columns.map(() => "?").join()})`)
+    this.reports = Array.from(this.oddities.values(), (counts) => (oddity: Oddity) => increment(counts, oddity))
+    this.create()
+    this.insert = database.prepare(`INSERT INTO ${quoted(table.name)} VALUES (${table.columns.map(() => "?").join()})`)
   }
 
   /** The entries come in the order of their keys, so the index for joins costs little. */
-  #create(): void {
+  private create(): void {
     const { columns, name } = this.table
     const key = columns.filter(({ from }) => from === "key").map((column) => quoted(column.name))
-    this.#database.exec(createTable(this.table, this.#untyped))
-    this.#database.exec(`CREATE INDEX ${quoted(`${name} by key`)} ON ${quoted(name)} (${key.join()})`)
+    this.database.exec(createTable(this.table, this.untyped))
+    this.database.exec(`CREATE INDEX ${quoted(`${name} by key`)} ON ${quoted(name)} (${key.join()})`)
   }
 
   /** Stops at the first entry that can't be decoded, and returns it. */
@@ -49,28 +49,28 @@ export class TableCopy {
     for (const entry of entries) {
       const row = Result.try({ try: () => this.table.rowOf(entry), catch: messageOf })
       if (Result.isFailure(row)) return { key: JSON.stringify(this.table.redactKey(entry.key)), reason: row.failure }
-      this.#insert.run(...row.success.map((value, i) => this.#cellOf(value, i)))
+      this.insert.run(...row.success.map((value, i) => this.cellOf(value, i)))
       increment(this.entries, entry.schema)
     }
     return undefined
   }
 
-  #cellOf(value: Plain, index: number): Cell {
+  private cellOf(value: Plain, index: number): Cell {
     const column = this.table.columns[index]!
     const isLong = isOdd(value) && value.oddity === "long"
-    if (isLong && convertsText(column) && !this.#untyped.has(column)) this.#removeType(column)
+    if (isLong && convertsText(column) && !this.untyped.has(column)) this.removeType(column)
     // Without a type of the column, a whole number would stay a double, and be joined to a text as "5.0".
     if (column.type === "any" && Number.isSafeInteger(value)) return BigInt(value as number)
-    return cellOf(value, this.#reports[index]!)
+    return cellOf(value, this.reports[index]!)
   }
 
   /** SQLite would round the text of a long number in a numeric column. It can change a type only by copying the table. */
-  #removeType(column: Column): void {
+  private removeType(column: Column): void {
     const { name } = this.table
     const before = quoted(`${name} before the change`)
-    this.#untyped.add(column)
-    this.#database.exec(`DROP INDEX ${quoted(`${name} by key`)}; ALTER TABLE ${quoted(name)} RENAME TO ${before}`)
-    this.#create()
-    this.#database.exec(`INSERT INTO ${quoted(name)} SELECT * FROM ${before}; DROP TABLE ${before}`)
+    this.untyped.add(column)
+    this.database.exec(`DROP INDEX ${quoted(`${name} by key`)}; ALTER TABLE ${quoted(name)} RENAME TO ${before}`)
+    this.create()
+    this.database.exec(`INSERT INTO ${quoted(name)} SELECT * FROM ${before}; DROP TABLE ${before}`)
   }
 }

@@ -55,117 +55,118 @@ interface Part {
 }
 
 export class ValueReader {
-  readonly #layouts: Layouts
-  readonly #members: ReadonlyArray<Member>
+  private readonly layouts: Layouts
+  private readonly ownMembers: ReadonlyArray<Member>
   /** The structs among the members, each with the fields that tell it from the others. */
-  readonly #structs: ReadonlyArray<{ readonly member: Member; readonly tags: ReadonlyArray<readonly [string, string]> }>
-  readonly #below = new Map<string, ValueReader>()
+  private readonly structs: ReadonlyArray<{
+    readonly member: Member
+    readonly tags: ReadonlyArray<readonly [string, string]>
+  }>
+  private readonly below = new Map<string, ValueReader>()
 
   static of(shape: Shape): ValueReader {
     return new ValueReader(new Layouts(shape), [{ shape, isSecret: false }])
   }
 
   private constructor(layouts: Layouts, parts: ReadonlyArray<Part>) {
-    this.#layouts = layouts
+    this.layouts = layouts
     const distinct = [...new Map(parts.map((part) => [layouts.resolve(part.shape), part])).values()]
-    this.#members = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
-    this.#structs = this.#members
+    this.ownMembers = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
+    this.structs = this.ownMembers
       .filter(({ shape }) => shape.t === "struct")
       .map((member) => ({ member, tags: [...layouts.tags(member.shape)].filter(([, tag]) => tag.startsWith('"')) }))
   }
 
   /** What a value can be if it is not NULL. */
   get members(): ReadonlyArray<Member> {
-    const own = this.#members.filter(({ type }) => type !== "null" && type !== "option")
-    return this.#has("option") ? [...own, ...this.#inOption().members] : own
+    const own = this.ownMembers.filter(({ type }) => type !== "null" && type !== "option")
+    return this.has("option") ? [...own, ...this.inOption().members] : own
   }
 
   /** The members of one field of these structs, or of one element of these tuples. */
   membersAt(step: string, of: ReadonlyArray<Member>): ReadonlyArray<Member> {
-    return new ValueReader(this.#layouts, partsAt(step, of)).members
+    return new ValueReader(this.layouts, partsAt(step, of)).members
   }
 
   read(json: Schema.Json): Plain {
     if (json === null || typeof json === "boolean") return json
-    if (typeof json === "number") return this.#has("date", "number") && this.#areAllDates() ? ofTime(json) : json
-    if (typeof json === "string") return ofText(this.#typeOfText(), json)
-    if (!Predicate.isObject(json)) return this.#readArray(json as Schema.JsonArray)
+    if (typeof json === "number") return this.has("date", "number") && this.areAllDates() ? ofTime(json) : json
+    if (typeof json === "string") return ofText(this.typeOfText(), json)
+    if (!Predicate.isObject(json)) return this.readArray(json as Schema.JsonArray)
     const object = json as Schema.JsonObject
     if (isMask(object)) return hidden
-    const isMarked = typeof object["$weft"] === "string" && "value" in object && !this.#isOnlyStruct()
-    return isMarked ? this.#readMarked(object["$weft"] as string, object["value"]!) : this.#readObject(object)
+    const isMarked = typeof object["$weft"] === "string" && "value" in object && !this.isOnlyStruct()
+    return isMarked ? this.readMarked(object["$weft"] as string, object["value"]!) : this.readObject(object)
   }
 
-  #has(type: Member["type"], form?: Member["form"]): boolean {
-    return this.#members.some((member) => member.type === type && (form === undefined || member.form === form))
+  private has(type: Member["type"], form?: Member["form"]): boolean {
+    return this.ownMembers.some((member) => member.type === type && (form === undefined || member.form === form))
   }
 
-  #areAllDates(): boolean {
-    return this.#members.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
+  private areAllDates(): boolean {
+    return this.ownMembers.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
   }
 
-  #isOnlyStruct(): boolean {
-    return this.#structs.length === 1 && this.#members.every(({ form }) => form === "object" || form === "null")
+  private isOnlyStruct(): boolean {
+    return this.structs.length === 1 && this.ownMembers.every(({ form }) => form === "object" || form === "null")
   }
 
   /** Without a mark, a string is the first member that is written as one. A number is so only if JSON lacks it. */
-  #typeOfText(): Member["type"] | undefined {
-    const fitting = this.#members.filter(({ form }) => form === "string" || form === "any")
+  private typeOfText(): Member["type"] | undefined {
+    const fitting = this.ownMembers.filter(({ form }) => form === "string" || form === "any")
     if (fitting.some(({ type }) => type === "text" || type === "any")) return "text"
-    return fitting[0]?.type ?? (this.#has("real") ? "real" : undefined)
+    return fitting[0]?.type ?? (this.has("real") ? "real" : undefined)
   }
 
-  #readMarked(mark: string, value: Schema.Json): Plain {
+  private readMarked(mark: string, value: Schema.Json): Plain {
     // A second member of the same name gets a number.
     const name = mark.replace(/ \d+$/, "")
     if (typeof value === "string") return ofText(typeOfMark(name), value)
-    return Predicate.isObject(value) ? this.#readObject(value as Schema.JsonObject) : this.read(value)
+    return Predicate.isObject(value) ? this.readObject(value as Schema.JsonObject) : this.read(value)
   }
 
-  #readArray(array: Schema.JsonArray): Plain {
-    const decimal = this.#has("decimal", "array") ? decimalOfKey(array) : Option.none()
+  private readArray(array: Schema.JsonArray): Plain {
+    const decimal = this.has("decimal", "array") ? decimalOfKey(array) : Option.none()
     if (Option.isSome(decimal)) return ofDecimal(decimal.value as BigDecimal.BigDecimal)
-    const arrays = this.#members.filter(({ shape }) => shape.t === "array")
+    const arrays = this.ownMembers.filter(({ shape }) => shape.t === "array")
     const named = Math.max(0, ...arrays.map(({ shape }) => (shape as ShapeOf<"array">).elements.length))
     return array.map((element, i) => {
       const step = String(Math.min(i, named))
-      return this.#reader(`[${step}`, () => partsAt(step, arrays)).read(element)
+      return this.reader(`[${step}`, () => partsAt(step, arrays)).read(element)
     })
   }
 
-  #readObject(object: Schema.JsonObject): Plain {
-    const fitting = this.#structs.filter(({ tags }) =>
-      tags.every(([name, tag]) => JSON.stringify(object[name]) === tag)
-    )
+  private readObject(object: Schema.JsonObject): Plain {
+    const fitting = this.structs.filter(({ tags }) => tags.every(([name, tag]) => JSON.stringify(object[name]) === tag))
     // A struct of the application may have the same tag as one of Effect's types.
     const isOwn = fitting.some(({ tags }) => tags.length > 0)
     const tag = !isOwn && typeof object["_tag"] === "string" ? object["_tag"] : ""
-    if (this.#has("option") && (tag === "Some" || tag === "None")) return this.#inOption().read(object["value"] ?? null)
-    if (this.#has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
+    if (this.has("option") && (tag === "Some" || tag === "None")) return this.inOption().read(object["value"] ?? null)
+    if (this.has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
     const structs = fitting.map(({ member }) => member)
-    const choice = fitting.map((struct) => this.#structs.indexOf(struct)).join()
+    const choice = fitting.map((struct) => this.structs.indexOf(struct)).join()
     const fields = new Map<string, Plain>()
     for (const [name, value] of Object.entries(object)) {
       // All keys of a record share one reader, because there may be any number of them.
       const isField = structs.some(({ shape }) => Object.hasOwn((shape as ShapeOf<"struct">).fields, name))
-      fields.set(name, this.#reader(isField ? `${choice}.${name}` : choice, () => partsAt(name, structs)).read(value))
+      fields.set(name, this.reader(isField ? `${choice}.${name}` : choice, () => partsAt(name, structs)).read(value))
     }
     return fields
   }
 
-  #inOption(): ValueReader {
-    return this.#reader("?", () =>
-      this.#members
+  private inOption(): ValueReader {
+    return this.reader("?", () =>
+      this.ownMembers
         .filter(({ type }) => type === "option")
         .map(({ isSecret, shape }) => ({ isSecret, shape: (shape as ShapeOf<"declared">).of[0]! }))
     )
   }
 
-  #reader(id: string, partsOf: () => ReadonlyArray<Part>): ValueReader {
-    const known = this.#below.get(id)
+  private reader(id: string, partsOf: () => ReadonlyArray<Part>): ValueReader {
+    const known = this.below.get(id)
     if (known !== undefined) return known
-    const reader = new ValueReader(this.#layouts, partsOf())
-    this.#below.set(id, reader)
+    const reader = new ValueReader(this.layouts, partsOf())
+    this.below.set(id, reader)
     return reader
   }
 }

@@ -21,20 +21,20 @@ export const RandomNames = Context.Reference<() => string>("@weft/server/RandomN
  * So there are as many series as calls were ever in flight at once.
  */
 export class CallIds {
-  readonly #ended: Array<CallId> = []
-  readonly #randomName: () => string
+  private readonly ended: Array<CallId> = []
+  private readonly randomName: () => string
 
   constructor(randomName: () => string) {
-    this.#randomName = randomName
+    this.randomName = randomName
   }
 
   next(): CallId {
-    const last = this.#ended.pop() ?? { series: this.#randomName(), sequence: 0 }
+    const last = this.ended.pop() ?? { series: this.randomName(), sequence: 0 }
     return { series: last.series, sequence: last.sequence + 1 }
   }
 
   /** The call has ended, and the client needs its result no more. */
   release(id: CallId): void {
-    this.#ended.push(id)
+    this.ended.push(id)
   }
 }

@@ -65,35 +65,35 @@ export interface Options {
 }
 
 export class SendQueue {
-  readonly #options: Options
-  readonly #pipelines = new Map<string, Pipeline>()
+  private readonly options: Options
+  private readonly pipelines = new Map<string, Pipeline>()
   /** The calls that are not `sent`. */
-  readonly #unsent = new Set<QueuedCall>()
+  private readonly unsent = new Set<QueuedCall>()
   /** The calls of pipelines that are `starting`, by their header. */
-  readonly #starting = new Map<string, QueuedCall>()
-  readonly #window = new SendWindow()
-  #count = 0
-  #isDue = false
+  private readonly starting = new Map<string, QueuedCall>()
+  private readonly window = new SendWindow()
+  private count = 0
+  private isDue = false
   /** Why the last attempt to connect has failed. */
-  #failure: RpcClientError | undefined
+  private failure: RpcClientError | undefined
   /** Whether that failure ends mutations, too. */
-  #isFinal = false
-  #wasConnected: boolean
+  private isFinal = false
+  private wasConnected: boolean
 
   constructor(options: Options) {
-    this.#options = options
-    this.#wasConnected = options.isConnected()
+    this.options = options
+    this.wasConnected = options.isConnected()
   }
 
   /** Adds a call. The caller must `remove` it. */
   add(bytes = 0, pipelineKey?: string, isMutation = false): QueuedCall {
-    let pipeline = pipelineKey === undefined ? undefined : this.#pipelines.get(pipelineKey)
+    let pipeline = pipelineKey === undefined ? undefined : this.pipelines.get(pipelineKey)
     if (pipelineKey !== undefined && pipeline === undefined) {
       const mutations = isMutation ? new Set<QueuedCall>() : undefined
-      pipeline = { name: this.#options.randomName(), last: undefined, followsUnknown: false, mutations }
-      this.#pipelines.set(pipelineKey, pipeline)
+      pipeline = { name: this.options.randomName(), last: undefined, followsUnknown: false, mutations }
+      this.pipelines.set(pipelineKey, pipeline)
     }
-    const number = ++this.#count
+    const number = ++this.count
     const call: QueuedCall = {
       number,
       bytes,
@@ -109,9 +109,9 @@ export class SendQueue {
 
   /** Returns whether a call may be sent at once. If not, wait for its `admission`. */
   mayStart(call: QueuedCall): boolean {
-    if (this.#failure !== undefined || !this.#options.isConnected() || isFull(call.pipeline)) return false
-    const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(call))
-    return (call.bytes === 0 && call.pipeline === undefined) || (isFirst && this.#window.hasRoom())
+    if (this.failure !== undefined || !this.options.isConnected() || isFull(call.pipeline)) return false
+    const isFirst = this.unsent.size === 0 || (this.unsent.size === 1 && this.unsent.has(call))
+    return (call.bytes === 0 && call.pipeline === undefined) || (isFirst && this.window.hasRoom())
   }
 
   /**
@@ -122,16 +122,16 @@ export class SendQueue {
     const wasSent = call.state === "sent"
     call.pipeline?.mutations?.delete(call)
     call.state = "idle"
-    this.#unsent.add(call)
+    this.unsent.add(call)
     return wasSent
   }
 
   /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
   admission(call: QueuedCall): Effect.Effect<void, RpcClientError> {
     return Effect.callback((resume) => {
-      if (this.#failure !== undefined && this.#endsAtFailure(call)) return resume(Effect.fail(this.#failure))
+      if (this.failure !== undefined && this.endsAtFailure(call)) return resume(Effect.fail(this.failure))
       if (this.mayStart(call)) return resume(Effect.void)
-      this.#unsent.add(call)
+      this.unsent.add(call)
       call.state = "queued"
       call.resume = resume
       this.wake()
@@ -141,8 +141,8 @@ export class SendQueue {
   /** Counts a copy that is about to be sent. Returns the text of its `orderHeader`, if it is in a pipeline. */
   start(call: QueuedCall): string | undefined {
     const { bytes, pipeline, number } = call
-    if (bytes > 0) call.sentUpTo = this.#window.add(bytes)
-    if (pipeline === undefined) return void this.#markSent(call)
+    if (bytes > 0) call.sentUpTo = this.window.add(bytes)
+    if (pipeline === undefined) return void this.markSent(call)
     const previous = previousOf(call)?.number ?? 0
     const { followsUnknown, mutations, name } = pipeline
     const header = orderToText({
@@ -154,35 +154,35 @@ export class SendQueue {
     })
     mutations?.add(call)
     call.state = "starting"
-    this.#unsent.add(call)
-    this.#starting.set(header, call)
+    this.unsent.add(call)
+    this.starting.set(header, call)
     return header
   }
 
   /** Called when a call with this header goes to the transport. Its fiber may have paused since `start`. */
   written(header: string): void {
-    const call = this.#starting.get(header)
-    this.#starting.delete(header)
-    if (call?.state === "starting") this.#markSent(call)
+    const call = this.starting.get(header)
+    this.starting.delete(header)
+    if (call?.state === "starting") this.markSent(call)
   }
 
-  #markSent(call: QueuedCall): void {
+  private markSent(call: QueuedCall): void {
     call.state = "sent"
-    this.#unsent.delete(call)
-    if (this.#unsent.size > 0 || this.#window.needsProbe) this.wake()
+    this.unsent.delete(call)
+    if (this.unsent.size > 0 || this.window.needsProbe) this.wake()
   }
 
   remove(call: QueuedCall, outcome: "succeeded" | "failed" | "unknown"): void {
     const { pipeline } = call
-    if (call.state === "sent" && outcome !== "unknown") this.#window.arrived(call.sentUpTo)
-    if (this.#unsent.size > 0 && this.#unsent.delete(call)) this.wake()
+    if (call.state === "sent" && outcome !== "unknown") this.window.arrived(call.sentUpTo)
+    if (this.unsent.size > 0 && this.unsent.delete(call)) this.wake()
     if (call.state === "starting")
-      for (const [header, starting] of this.#starting) if (starting === call) this.#starting.delete(header)
+      for (const [header, starting] of this.starting) if (starting === call) this.starting.delete(header)
     call.state = "idle"
     call.pipeline = undefined
     if (pipeline === undefined) return
     if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
-    if (pipeline.mutations?.delete(call) && this.#unsent.size > 0) this.wake()
+    if (pipeline.mutations?.delete(call) && this.unsent.size > 0) this.wake()
     // A mutation that waits stays in its queue, because the store keeps its number.
     const passes = outcome === "succeeded" && pipeline.mutations === undefined
     // For other outcomes, `previousOf` still lets go of the calls that have ended.
@@ -190,54 +190,54 @@ export class SendQueue {
   }
 
   readonly connected = (): void => {
-    this.#failure = undefined
-    this.#wasConnected = true
-    this.#window.reset()
+    this.failure = undefined
+    this.wasConnected = true
+    this.window.reset()
     this.wake()
   }
 
   notConnected(failure: RpcClientError): void {
-    if (this.#options.isConnected()) return
+    if (this.options.isConnected()) return
     const denial = denialOf(Cause.fail(failure))
     // The user may log in again. A client that has had a user never connects as another one (`ClientLogin.ts`).
-    const mayReturn = denial === undefined || (denial.reason._tag === "Unauthenticated" && this.#wasConnected)
-    this.#fail(failure, !mayReturn)
+    const mayReturn = denial === undefined || (denial.reason._tag === "Unauthenticated" && this.wasConnected)
+    this.fail(failure, !mayReturn)
   }
 
   close(): void {
     const reason = new RpcClientDefect({ message: "the client was closed", cause: undefined })
-    this.#fail(new RpcClientError({ reason }), true)
+    this.fail(new RpcClientError({ reason }), true)
   }
 
-  #endsAtFailure(call: QueuedCall): boolean {
-    return this.#isFinal || call.pipeline?.mutations === undefined
+  private endsAtFailure(call: QueuedCall): boolean {
+    return this.isFinal || call.pipeline?.mutations === undefined
   }
 
-  #fail(failure: RpcClientError, isFinal: boolean): void {
-    this.#isFinal = isFinal
-    this.#failure = failure
-    for (const call of this.#unsent)
-      if (call.state === "queued" && this.#endsAtFailure(call)) call.resume!(Effect.fail(failure))
+  private fail(failure: RpcClientError, isFinal: boolean): void {
+    this.isFinal = isFinal
+    this.failure = failure
+    for (const call of this.unsent)
+      if (call.state === "queued" && this.endsAtFailure(call)) call.resume!(Effect.fail(failure))
   }
 
   /** Looks soon for calls that may go. */
   wake(): void {
-    if (this.#isDue) return
-    this.#isDue = true
-    this.#options.later(() => {
-      this.#isDue = false
-      if (this.#options.isConnected()) this.#release()
+    if (this.isDue) return
+    this.isDue = true
+    this.options.later(() => {
+      this.isDue = false
+      if (this.options.isConnected()) this.release()
     })
   }
 
-  #release(): void {
+  private release(): void {
     const heldPipelines = new Set<Pipeline | undefined>()
-    for (const call of [...this.#unsent].sort((a, b) => a.number - b.number)) {
+    for (const call of [...this.unsent].sort((a, b) => a.number - b.number)) {
       const { bytes, pipeline } = call
       const isHeld = heldPipelines.has(pipeline) || isFull(pipeline)
-      if (call.state === "queued" && !isHeld && (bytes === 0 || this.#window.hasRoom())) call.resume!(Effect.void)
-      if (pipeline !== undefined && this.#unsent.has(call)) heldPipelines.add(pipeline)
+      if (call.state === "queued" && !isHeld && (bytes === 0 || this.window.hasRoom())) call.resume!(Effect.void)
+      if (pipeline !== undefined && this.unsent.has(call)) heldPipelines.add(pipeline)
     }
-    if (this.#window.needsProbe) this.#options.probe(this.#window)
+    if (this.window.needsProbe) this.options.probe(this.window)
   }
 }

@@ -18,56 +18,56 @@ const targetMillis = 100
 const quietMillis = 1000
 
 export class SendWindow {
-  #maxBytes = minBytes
+  private maxBytes = minBytes
   /** Positions in the bytes sent so far: their end, where the last probe was sent, and how far they have arrived. */
-  #sent = 0
-  #probed = 0
-  #arrived = 0
-  #fastestMillis = Number.POSITIVE_INFINITY
+  private sent = 0
+  private probed = 0
+  private arrivedPosition = 0
+  private fastestMillis = Number.POSITIVE_INFINITY
   /** Whether `hasRoom` has found the window full since the last probe has ended. */
-  #wasFull = false
-  #fullAtMillis = 0
+  private wasFull = false
+  private fullAtMillis = 0
 
   /** One call always fits, however large it is. */
   hasRoom(): boolean {
-    const hasRoom = this.#sent - this.#arrived < this.#maxBytes
-    this.#wasFull ||= !hasRoom
+    const hasRoom = this.sent - this.arrivedPosition < this.maxBytes
+    this.wasFull ||= !hasRoom
     return hasRoom
   }
 
   /** Returns the position after these bytes. */
   add(bytes: number): number {
-    return (this.#sent += bytes)
+    return (this.sent += bytes)
   }
 
   /** Called when a call is answered: all bytes up to its position have arrived. */
   arrived(position: number): void {
-    this.#arrived = Math.max(this.#arrived, position)
+    this.arrivedPosition = Math.max(this.arrivedPosition, position)
   }
 
   /** Called for a new connection. */
   reset(): void {
-    this.arrived(this.#sent)
-    this.#maxBytes = minBytes
+    this.arrived(this.sent)
+    this.maxBytes = minBytes
   }
 
   get needsProbe(): boolean {
-    const isInUse = this.#wasFull || this.#maxBytes > minBytes
-    return isInUse && this.#sent - Math.max(this.#probed, this.#arrived) >= this.#maxBytes / 2
+    const isInUse = this.wasFull || this.maxBytes > minBytes
+    return isInUse && this.sent - Math.max(this.probed, this.arrivedPosition) >= this.maxBytes / 2
   }
 
   /** Call this when a probe is sent. Call the result when the probe has ended. */
   probe(sentMillis: number): (nowMillis: number) => void {
-    const sent = (this.#probed = this.#sent)
+    const sent = (this.probed = this.sent)
     return (nowMillis) => {
       this.arrived(sent)
-      this.#fastestMillis = Math.min(this.#fastestMillis, nowMillis - sentMillis)
-      const delayMillis = nowMillis - sentMillis - Math.min(this.#fastestMillis, 2 * targetMillis)
-      if (this.#wasFull) this.#fullAtMillis = nowMillis
-      if (nowMillis - this.#fullAtMillis > quietMillis) this.#maxBytes = minBytes
-      else if (delayMillis > 2 * targetMillis) this.#maxBytes = Math.max(minBytes, this.#maxBytes / 2)
-      else if (delayMillis < targetMillis && this.#wasFull) this.#maxBytes = Math.min(maxBytes, this.#maxBytes * 2)
-      this.#wasFull = false
+      this.fastestMillis = Math.min(this.fastestMillis, nowMillis - sentMillis)
+      const delayMillis = nowMillis - sentMillis - Math.min(this.fastestMillis, 2 * targetMillis)
+      if (this.wasFull) this.fullAtMillis = nowMillis
+      if (nowMillis - this.fullAtMillis > quietMillis) this.maxBytes = minBytes
+      else if (delayMillis > 2 * targetMillis) this.maxBytes = Math.max(minBytes, this.maxBytes / 2)
+      else if (delayMillis < targetMillis && this.wasFull) this.maxBytes = Math.min(maxBytes, this.maxBytes * 2)
+      this.wasFull = false
     }
   }
 }

@@ -28,24 +28,24 @@ export class Signatures {
   isOutdated = false
   onChange = (): void => {}
   /** By the tags of their members. */
-  readonly #own = new Map<string, Signature>()
+  private readonly own = new Map<string, Signature>()
   /** The members whose signature the present server need not see again. */
-  readonly #accepted = new Set<string>()
+  private readonly accepted = new Set<string>()
   /** Whether anything has not fitted the present server. */
-  #hasMisfit = false
+  private hasMisfit = false
 
   constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {
-    for (const { signature, tag } of members) if (signature !== undefined) this.#own.set(tag, signature())
+    for (const { signature, tag } of members) if (signature !== undefined) this.own.set(tag, signature())
   }
 
   /** Returns the signature that a call of a member must take along now. */
   textFor(tag: string): string | undefined {
-    return this.#accepted.has(tag) ? undefined : this.#own.get(tag)?.text
+    return this.accepted.has(tag) ? undefined : this.own.get(tag)?.text
   }
 
   noteMisfit(): void {
-    this.#hasMisfit = true
-    this.#publish()
+    this.hasMisfit = true
+    this.publish()
   }
 
   noteError(error: unknown): void {
@@ -57,9 +57,9 @@ export class Signatures {
     let comparing: Fiber.Fiber<unknown, unknown> | undefined
     const restart = () => {
       comparing?.interruptUnsafe()
-      this.#accepted.clear()
-      this.#hasMisfit = false
-      if (isConnected()) comparing = client.fork(Effect.map(this.#compareAll(client), () => this.#publish()))
+      this.accepted.clear()
+      this.hasMisfit = false
+      if (isConnected()) comparing = client.fork(Effect.map(this.compareAll(client), () => this.publish()))
     }
     // Without reports of connections, any call may reach another server. So all calls keep their signatures.
     if (!reportsConnections) return Effect.void
@@ -69,23 +69,23 @@ export class Signatures {
   }
 
   /** A failure does no harm, because the calls of that member keep their signature. */
-  #compareAll({ ask }: Client): Effect.Effect<void> {
-    if (this.#own.size === 0) return Effect.void
-    const digests = Array.from(this.#own, ([tag, { digest }]) => [tag, digest])
+  private compareAll({ ask }: Client): Effect.Effect<void> {
+    if (this.own.size === 0) return Effect.void
+    const digests = Array.from(this.own, ([tag, { digest }]) => [tag, digest])
     const compare = (tag: string) =>
       Effect.map(ask(`${tag}.compare`, { text: this.textFor(tag) }), (fit) => {
-        if (fit !== "none") this.#accepted.add(tag)
+        if (fit !== "none") this.accepted.add(tag)
         if (fit !== "all") this.noteMisfit()
       })
     return Effect.flatMap(ask(`${signaturesTag}.differing`, { digests }), (differing: ReadonlyArray<string>) => {
-      for (const tag of this.#own.keys()) if (!differing.includes(tag)) this.#accepted.add(tag)
+      for (const tag of this.own.keys()) if (!differing.includes(tag)) this.accepted.add(tag)
       return Effect.forEach(differing, (tag) => Effect.ignore(compare(tag)), { concurrency })
     }).pipe(Effect.ignore)
   }
 
-  #publish(): void {
-    if (this.isOutdated === this.#hasMisfit) return
-    this.isOutdated = this.#hasMisfit
+  private publish(): void {
+    if (this.isOutdated === this.hasMisfit) return
+    this.isOutdated = this.hasMisfit
     this.onChange()
   }
 }

@@ -107,36 +107,36 @@ export class LiveFeed {
   name = ""
   /** `opening`: the first stream has no frame yet. `broken`: a later one has none. */
   state: "closed" | "opening" | "open" | "broken" = "closed"
-  readonly #mutations: SentMutations<OwnCall>
-  readonly #tag: string
-  readonly #owner: Owner
-  readonly #byId = new Map<number, Entry>()
-  readonly #calls = new Map<number, OwnCall>()
+  private readonly mutations: SentMutations<OwnCall>
+  private readonly tag: string
+  private readonly owner: Owner
+  private readonly byId = new Map<number, Entry>()
+  private readonly calls = new Map<number, OwnCall>()
   /** The calls that have arrived in frames that the snapshot does not have yet. */
-  #arrived: ReadonlyArray<OwnCall> = []
-  #removed: Array<number> = []
-  #fiber: Fiber.Fiber<unknown, unknown> | undefined
-  #nextId = 0
-  #nextCall = 0
-  #version = -1
-  #isScheduled = false
+  private arrived: ReadonlyArray<OwnCall> = []
+  private removed: Array<number> = []
+  private fiber: Fiber.Fiber<unknown, unknown> | undefined
+  private nextId = 0
+  private nextCall = 0
+  private version = -1
+  private isScheduled = false
   /** The name of the stream for which a change is in flight. Two of them could overtake each other. */
-  #changing: string | undefined
+  private changing: string | undefined
 
   constructor(store: string, owner: Owner) {
-    this.#tag = liveTag(store)
-    this.#owner = owner
-    this.#mutations = new SentMutations(store, this, owner.fork)
+    this.tag = liveTag(store)
+    this.owner = owner
+    this.mutations = new SentMutations(store, this, owner.fork)
   }
 
   /** Whether the feed has queries of the application. The query for the progress of mutations alone needs no stream. */
   get hasQueries(): boolean {
-    return this.entries.size > (this.entries.has(this.#mutations.key) ? 1 : 0)
+    return this.entries.size > (this.entries.has(this.mutations.key) ? 1 : 0)
   }
 
   /** Adds what the next snapshot shows. A result is never current unless the page knows which mutations it includes. */
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
-    const { isKnown } = this.#mutations
+    const { isKnown } = this.mutations
     for (const [key, entry] of this.entries) {
       if (isKnown === "soon") entry.heldExit = entry.shown?.exit
       const shown = isKnown === "soon" ? earlier.get(key) : withoutHeld(entry, earlier.get(key))
@@ -146,135 +146,135 @@ export class LiveFeed {
 
   subscribe(query: LiveQuery<unknown, unknown>): () => void {
     const known = this.entries.get(query.key)
-    const entry = known ?? { id: this.#nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
+    const entry = known ?? { id: this.nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
     // The server does not look at a query again that it has refused. A new subscriber may have the right by now.
     if (entry.shown !== undefined && Exit.isFailure(entry.shown.exit)) {
-      this.#drop(entry)
-      entry.id = this.#nextId++
+      this.drop(entry)
+      entry.id = this.nextId++
       entry.isTold = false
       entry.shown = { exit: entry.shown.exit, isCurrent: false }
     }
     this.entries.set(query.key, entry)
-    this.#byId.set(entry.id, entry)
+    this.byId.set(entry.id, entry)
     entry.subscribers++
-    this.#schedule()
+    this.schedule()
     let isSubscribed = true
     return () => {
       if (isSubscribed) entry.subscribers--
       isSubscribed = false
-      this.#schedule()
+      this.schedule()
     }
   }
 
   begin(onArrival?: () => void): OwnCall {
-    const call = new OwnCall(this.#nextCall++, onArrival)
-    this.#calls.set(call.number, call)
+    const call = new OwnCall(this.nextCall++, onArrival)
+    this.calls.set(call.number, call)
     return call
   }
 
   /** Called for each copy of a mutation. A frame may have included it already. */
   sent(call: OwnCall, mutation: SentMutation): void {
-    if (this.#calls.has(call.number)) this.#mutations.add(call, mutation)
+    if (this.calls.has(call.number)) this.mutations.add(call, mutation)
   }
 
   answered(call: OwnCall): void {
     call.isAnswered = true
-    if (call.knownTo !== this.name || this.state !== "open") this.#schedule()
+    if (call.knownTo !== this.name || this.state !== "open") this.schedule()
   }
 
   /** The caller waits no longer. */
   end(call: OwnCall): void {
-    if (this.#forget(call)) this.#publish([call])
+    if (this.forget(call)) this.publish([call])
   }
 
   /** Returns whether the call has held back a frame. */
-  #forget(call: OwnCall): boolean {
-    this.#calls.delete(call.number)
-    return this.#mutations.remove(call)
+  private forget(call: OwnCall): boolean {
+    this.calls.delete(call.number)
+    return this.mutations.remove(call)
   }
 
-  #publish(calls: ReadonlyArray<OwnCall>): void {
-    const all = this.#arrived.concat(calls)
-    const isHeld = this.#mutations.isKnown === "soon"
-    this.#arrived = isHeld ? all : []
-    this.#owner.publish(isHeld ? [] : all)
+  private publish(calls: ReadonlyArray<OwnCall>): void {
+    const all = this.arrived.concat(calls)
+    const isHeld = this.mutations.isKnown === "soon"
+    this.arrived = isHeld ? all : []
+    this.owner.publish(isHeld ? [] : all)
   }
 
   /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
   giveUp(call: OwnCall): void {
     for (const entry of this.entries.values()) entry.shown &&= { ...entry.shown, isCurrent: false }
-    this.#forget(call)
-    this.#mutations.forgetFrame()
-    this.#restart()
-    this.#publish([call])
+    this.forget(call)
+    this.mutations.forgetFrame()
+    this.restart()
+    this.publish([call])
   }
 
   /** Opens the stream again, if an error has closed it. */
   reopen(): void {
-    this.#schedule()
+    this.schedule()
   }
 
   /** Fails all queries, until `reopen`. */
   deny(error: StoreError): void {
     if (this.state === "closed") return
-    this.#stop()
-    this.#fail(error, false)
+    this.stop()
+    this.fail(error, false)
   }
 
   close(error: StoreError): void {
-    this.#stop()
-    this.#fail(error, false)
+    this.stop()
+    this.fail(error, false)
     this.entries.clear()
   }
 
   /** Sends all changes of one tick together. */
-  #schedule(): void {
-    if (this.#isScheduled) return
-    this.#isScheduled = true
+  private schedule(): void {
+    if (this.isScheduled) return
+    this.isScheduled = true
     queueMicrotask(() => {
-      this.#isScheduled = false
-      this.#flush()
+      this.isScheduled = false
+      this.flush()
     })
   }
 
-  #flush(): void {
+  private flush(): void {
     const unused = [...this.entries.values()].filter(({ subscribers }) => subscribers === 0)
-    for (const entry of unused) this.#drop(entry)
+    for (const entry of unused) this.drop(entry)
     if (!this.hasQueries) {
-      this.#mutations.forgetFrame()
-      this.#stop()
-      const calls = this.#takeAnswered()
-      if (unused.length + calls.length > 0) this.#publish(calls)
+      this.mutations.forgetFrame()
+      this.stop()
+      const calls = this.takeAnswered()
+      if (unused.length + calls.length > 0) this.publish(calls)
       return
     }
-    if (this.state === "closed") this.#start()
-    else if (this.state === "open" && this.#changing !== this.name) this.#change()
-    if (unused.length > 0) this.#publish([])
+    if (this.state === "closed") this.start()
+    else if (this.state === "open" && this.changing !== this.name) this.change()
+    if (unused.length > 0) this.publish([])
   }
 
-  #drop({ id, isTold, query }: Entry): void {
+  private drop({ id, isTold, query }: Entry): void {
     this.entries.delete(query.key)
-    this.#byId.delete(id)
-    if (isTold) this.#removed.push(id)
+    this.byId.delete(id)
+    if (isTold) this.removed.push(id)
   }
 
-  #takeAnswered(): ReadonlyArray<OwnCall> {
-    const calls = [...this.#calls.values()].filter(({ isAnswered }) => isAnswered)
-    for (const call of calls) this.#forget(call)
+  private takeAnswered(): ReadonlyArray<OwnCall> {
+    const calls = [...this.calls.values()].filter(({ isAnswered }) => isAnswered)
+    for (const call of calls) this.forget(call)
     return calls
   }
 
   /** Returns what the present stream does not know yet. */
-  #news(): Omit<Change, "removed"> {
+  private news(): Omit<Change, "removed"> {
     const { name } = this
     const entries = [...this.entries.values()].filter(({ isTold }) => !isTold)
-    const calls = [...this.#calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
+    const calls = [...this.calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
     for (const entry of entries) entry.isTold = true
     for (const call of calls) call.knownTo = name
     const signed = new Set<string>()
     const added = entries.map(({ id, query, text }) => {
       const { payload, tag } = query["~request"]
-      const signature = signed.has(tag) ? undefined : this.#owner.signatures.textFor(tag)
+      const signature = signed.has(tag) ? undefined : this.owner.signatures.textFor(tag)
       signed.add(tag)
       return {
         id,
@@ -287,60 +287,60 @@ export class LiveFeed {
     return { name, added, answered: calls.map(({ number }) => number) }
   }
 
-  #change(): void {
-    const change: Change = { ...this.#news(), removed: this.#removed.splice(0) }
+  private change(): void {
+    const change: Change = { ...this.news(), removed: this.removed.splice(0) }
     if (change.added.length + change.answered.length + change.removed.length === 0) return
-    this.#changing = change.name
-    const asked = Effect.exit(this.#owner.ask(`${this.#tag}.change`, change))
-    this.#owner.fork(
+    this.changing = change.name
+    const asked = Effect.exit(this.owner.ask(`${this.tag}.change`, change))
+    this.owner.fork(
       Effect.map(asked, (exit) => {
         if (change.name !== this.name || this.state === "closed") return
-        this.#changing = undefined
-        if (Exit.isSuccess(exit) && exit.value === true) this.#schedule()
-        else this.#restart()
+        this.changing = undefined
+        if (Exit.isSuccess(exit) && exit.value === true) this.schedule()
+        else this.restart()
       })
     )
   }
 
   /** Called for each attempt to open the stream. */
-  readonly #opening = (): Opening => {
+  private readonly opening = (): Opening => {
     const wasOpen = this.state === "open"
     if (this.name !== "") this.state = "broken"
     this.name = randomName()
-    this.#removed = []
+    this.removed = []
     for (const entry of this.entries.values()) entry.isTold = false
-    if (wasOpen) queueMicrotask(() => this.#publish([]))
-    return { ...this.#news(), minVersion: this.#version }
+    if (wasOpen) queueMicrotask(() => this.publish([]))
+    return { ...this.news(), minVersion: this.version }
   }
 
-  #start(): void {
+  private start(): void {
     this.state = "opening"
-    const frames = this.#owner.listen(`${this.#tag}.open`, this.#opening, undefined, (opening) => opening)
-    const received = Stream.runForEach(frames, (frame) => Effect.sync(() => this.#receive(frame as Frame)))
+    const frames = this.owner.listen(`${this.tag}.open`, this.opening, undefined, (opening) => opening)
+    const received = Stream.runForEach(frames, (frame) => Effect.sync(() => this.receive(frame as Frame)))
     const run: Effect.Effect<void> = Effect.catch(received, (error) =>
-      this.#fail(error) ? Effect.delay(run, maxHoldMillis) : Effect.void
+      this.fail(error) ? Effect.delay(run, maxHoldMillis) : Effect.void
     )
-    this.#fiber = this.#owner.fork(run)
+    this.fiber = this.owner.fork(run)
   }
 
-  #stop(): void {
+  private stop(): void {
     this.state = "closed"
     this.name = ""
-    this.#fiber?.interruptUnsafe()
+    this.fiber?.interruptUnsafe()
   }
 
-  #restart(): void {
-    this.#stop()
-    this.#schedule()
+  private restart(): void {
+    this.stop()
+    this.schedule()
   }
 
-  #receive([version, updates, numbers]: Frame): void {
+  private receive([version, updates, numbers]: Frame): void {
     if (this.state === "closed") return
-    if (this.state !== "open") this.#schedule()
+    if (this.state !== "open") this.schedule()
     this.state = "open"
-    if (version >= 0) this.#version = version
+    if (version >= 0) this.version = version
     for (const [id, isCurrent, ...patch] of updates) {
-      const entry = this.#byId.get(Number(id))
+      const entry = this.byId.get(Number(id))
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
       const exit =
@@ -350,25 +350,25 @@ export class LiveFeed {
       entry.text = text
       entry.shown = exit && shownAfter(entry.shown, exit, isCurrent === 1, text)
     }
-    const included = this.#mutations.compare(this.entries.get(this.#mutations.key)?.shown)
-    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? []).concat(included)
-    for (const call of calls) this.#forget(call)
-    this.#publish(calls)
+    const included = this.mutations.compare(this.entries.get(this.mutations.key)?.shown)
+    const calls = numbers.flatMap((number) => this.calls.get(number) ?? []).concat(included)
+    for (const call of calls) this.forget(call)
+    this.publish(calls)
   }
 
   /** Returns whether the stream is to open again. During an outage, only queries without a result fail. */
-  #fail(error: StoreError, isRetryable = error.isRetryable): boolean {
+  private fail(error: StoreError, isRetryable = error.isRetryable): boolean {
     this.state = isRetryable ? "broken" : "closed"
     if (!isRetryable) {
       this.name = ""
-      this.#mutations.forgetFrame()
+      this.mutations.forgetFrame()
     }
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
       entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
     }
-    this.#publish(isRetryable ? [] : this.#takeAnswered())
+    this.publish(isRetryable ? [] : this.takeAnswered())
     return isRetryable
   }
 }

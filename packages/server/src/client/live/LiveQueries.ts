@@ -48,52 +48,52 @@ const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["c
 const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
-  readonly #client: Client
-  readonly #servers: Servers
+  private readonly client: Client
+  private readonly servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
-  readonly #isOneServer: boolean
-  readonly #feeds = new Map<string, LiveFeed>()
-  readonly #listeners = new Set<(snapshot: Snapshot) => void>()
-  #snapshot: Snapshot
-  /** Those of `#snapshot`. */
-  #results = new Map<string, Shown>()
-  readonly #maxPendingMutations: number
-  #pendingMutations = 0
-  #isClosed = false
-  #interruption: ReturnType<Servers["interruption"]>
+  private readonly isOneServer: boolean
+  private readonly feeds = new Map<string, LiveFeed>()
+  private readonly listeners = new Set<(snapshot: Snapshot) => void>()
+  private ownSnapshot: Snapshot
+  /** Those of `ownSnapshot`. */
+  private results = new Map<string, Shown>()
+  private readonly maxPendingMutations: number
+  private pendingMutations = 0
+  private isClosed = false
+  private interruption: ReturnType<Servers["interruption"]>
 
   constructor(client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
-    this.#maxPendingMutations = maxPendingMutations
-    this.#client = client
-    this.#servers = servers
-    this.#isOneServer = isOneServer
-    this.#snapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
-    servers.onConnect.add(this.#onConnection)
-    servers.onDisconnect.add(this.#onConnection)
-    servers.onStoreNotice.add(this.#showConnection)
-    client.signatures.onChange = this.#showConnection
+    this.maxPendingMutations = maxPendingMutations
+    this.client = client
+    this.servers = servers
+    this.isOneServer = isOneServer
+    this.ownSnapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
+    servers.onConnect.add(this.onConnection)
+    servers.onDisconnect.add(this.onConnection)
+    servers.onStoreNotice.add(this.showConnection)
+    client.signatures.onChange = this.showConnection
   }
 
   /** Ends the streams and the waits of writes. */
   close(): void {
-    this.#isClosed = true
-    this.#servers.onConnect.delete(this.#onConnection)
-    this.#servers.onDisconnect.delete(this.#onConnection)
-    this.#servers.onStoreNotice.delete(this.#showConnection)
-    for (const feed of this.#feeds.values()) feed.close(closedError())
+    this.isClosed = true
+    this.servers.onConnect.delete(this.onConnection)
+    this.servers.onDisconnect.delete(this.onConnection)
+    this.servers.onStoreNotice.delete(this.showConnection)
+    for (const feed of this.feeds.values()) feed.close(closedError())
   }
 
-  readonly snapshot = (): Snapshot => this.#snapshot
+  readonly snapshot = (): Snapshot => this.ownSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
     const { refusal, store } = query["~request"]
-    return refusal === undefined && !this.#isClosed ? this.#feedOf(store).subscribe(query) : () => {}
+    return refusal === undefined && !this.isClosed ? this.feedOf(store).subscribe(query) : () => {}
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
     const own = (snapshot: Snapshot) => listener(snapshot)
-    this.#listeners.add(own)
-    return () => void this.#listeners.delete(own)
+    this.listeners.add(own)
+    return () => void this.listeners.delete(own)
   }
 
   readonly mutate = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R> =>
@@ -104,14 +104,12 @@ export class LiveQueries implements LiveClient {
         hasEnded = true
         onEnd?.()
       }
-      const max = this.#maxPendingMutations
+      const max = this.maxPendingMutations
       const admitted: Effect.Effect<A, E | StoreError, R> =
-        this.#pendingMutations++ < max
-          ? Effect.provideService(call, OnArrival, end)
-          : Effect.fail(tooManyMutations(max))
+        this.pendingMutations++ < max ? Effect.provideService(call, OnArrival, end) : Effect.fail(tooManyMutations(max))
       const ended = Effect.onExitPrimitive(admitted, () => {
-        this.#pendingMutations--
-        return void (hasEnded || this.#publish([], end))
+        this.pendingMutations--
+        return void (hasEnded || this.publish([], end))
       })
       // The mutation runs in a fiber of its own, and goes on if its caller is interrupted. Otherwise the interruption
       // would wait for the outcome, which can take days while a page is offline. And later mutations may rely on this
@@ -127,8 +125,8 @@ export class LiveQueries implements LiveClient {
     let last: unknown
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
       // A stream can't say that its last result is old, so it fails. The query has decoded that failure.
-      const misfit = this.#feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
-      const exit = misfit ?? this.#snapshot.latest(query)
+      const misfit = this.feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
+      const exit = misfit ?? this.ownSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
       return Effect.andThen(changed.await, next)
@@ -139,8 +137,8 @@ export class LiveQueries implements LiveClient {
     )
     // The snapshot may have the query already. The first result must still have all commits from before the stream began.
     const caughtUp = Effect.suspend(() => {
-      const feed = this.#feedOf(store)
-      return this.#untilArrived(feed, feed.begin())
+      const feed = this.feedOf(store)
+      return this.untilArrived(feed, feed.begin())
     })
     const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
       isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "its time was over"))
@@ -155,16 +153,16 @@ export class LiveQueries implements LiveClient {
     send: (headers: Headers | undefined, onMutation?: (sent: SentMutation) => void) => Effect.Effect<A, E>
   ): Effect.Effect<A, E> {
     if (store === undefined) return send(undefined)
-    const feed = this.#feedOf(store)
+    const feed = this.feedOf(store)
     const onArrival = fiber.getRef(OnArrival)
     let call: OwnCall | undefined
     // A query may be added while the call is in flight.
-    const untilShown = () => (!feed.hasQueries ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
+    const untilShown = () => (!feed.hasQueries ? Effect.void : this.untilArrived(feed, call ?? feed.begin()))
     if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
     const sent = Effect.suspend(() => {
       const { name, state } = feed
       call = feed.begin(onArrival)
-      if (state === "open" && this.#isOneServer) call.knownTo = name
+      if (state === "open" && this.isOneServer) call.knownTo = name
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
@@ -182,8 +180,8 @@ export class LiveQueries implements LiveClient {
   }
 
   /** Returns `false` if the time of a call has passed first. A mutation has no such time. */
-  #untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
-    if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
+  private untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
+    if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
     feed.answered(call)
     if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
     let isInTime = true
@@ -191,72 +189,72 @@ export class LiveQueries implements LiveClient {
       isInTime = false
       feed.giveUp(call)
     })
-    const timer = this.#client.fork(Effect.delay(giveUp, this.#client.timeoutMillis()))
+    const timer = this.client.fork(Effect.delay(giveUp, this.client.timeoutMillis()))
     const arrived = Effect.map(call.arrived.await, () => isInTime)
     return Effect.onExitPrimitive(arrived, () => void timer.interruptUnsafe())
   }
 
-  #feedOf(store: string): LiveFeed {
-    let feed = this.#feeds.get(store)
+  private feedOf(store: string): LiveFeed {
+    let feed = this.feeds.get(store)
     if (feed === undefined) {
-      feed = new LiveFeed(store, { ...this.#client, publish: (arrived) => this.#publish(arrived) })
-      this.#feeds.set(store, feed)
+      feed = new LiveFeed(store, { ...this.client, publish: (arrived) => this.publish(arrived) })
+      this.feeds.set(store, feed)
     }
     return feed
   }
 
-  readonly #onConnection = (): void => {
-    const isConnected = this.#servers.isConnected()
-    for (const feed of this.#feeds.values()) {
+  private readonly onConnection = (): void => {
+    const isConnected = this.servers.isConnected()
+    for (const feed of this.feeds.values()) {
       if (!isConnected && feed.state === "open") feed.state = "broken"
       // The user has logged in again, perhaps in another tab. Or this server may be of another release.
-      if (isConnected && (StoreError.is(this.#interruption) || this.#isOutdated())) feed.reopen()
+      if (isConnected && (StoreError.is(this.interruption) || this.isOutdated())) feed.reopen()
     }
-    if (!isConnected || StoreError.is(this.#interruption)) this.#interruption = this.#servers.interruption()
+    if (!isConnected || StoreError.is(this.interruption)) this.interruption = this.servers.interruption()
     // A stream would learn of the refusal only at its next attempt, and never if the network fails before that.
-    const denial = this.#interruption
-    if (StoreError.is(denial)) for (const feed of this.#feeds.values()) feed.deny(denial)
-    this.#showConnection()
+    const denial = this.interruption
+    if (StoreError.is(denial)) for (const feed of this.feeds.values()) feed.deny(denial)
+    this.showConnection()
   }
 
-  readonly #showConnection = (): void => {
-    if (this.#connection() !== this.#snapshot.connection) this.#publish([])
+  private readonly showConnection = (): void => {
+    if (this.connection() !== this.ownSnapshot.connection) this.publish([])
   }
 
-  #isOutdated(): boolean {
-    for (const { entries } of this.#feeds.values())
+  private isOutdated(): boolean {
+    for (const { entries } of this.feeds.values())
       for (const { shown } of entries.values()) if (shown?.misfit !== undefined) return true
-    return this.#client.signatures.isOutdated
+    return this.client.signatures.isOutdated
   }
 
-  #connection(): Snapshot["connection"] {
-    const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
-    if (isUp) this.#interruption = undefined
-    if (this.#servers.hasLostStore()) return "unavailable"
+  private connection(): Snapshot["connection"] {
+    const isUp = this.servers.isConnected() && ![...this.feeds.values()].some(({ state }) => state === "broken")
+    if (isUp) this.interruption = undefined
+    if (this.servers.hasLostStore()) return "unavailable"
     // The renewal of a login takes a round trip, and is no reason to warn the user.
-    if (isUp || this.#interruption === "moving") return this.#isOutdated() ? "outdated" : "connected"
-    if (StoreError.is(this.#interruption)) return "denied"
-    return this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
+    if (isUp || this.interruption === "moving") return this.isOutdated() ? "outdated" : "connected"
+    if (StoreError.is(this.interruption)) return "denied"
+    return this.ownSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 
-  #publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
+  private publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
     const results = new Map<string, Shown>()
-    for (const feed of this.#feeds.values()) feed.addResults(results, this.#results)
-    this.#results = results
-    const snapshot = (this.#snapshot = snapshotOf(results, this.#connection()))
-    for (const { onArrival } of arrived) this.#tell(onArrival)
-    this.#tell(onEnd)
+    for (const feed of this.feeds.values()) feed.addResults(results, this.results)
+    this.results = results
+    const snapshot = (this.ownSnapshot = snapshotOf(results, this.connection()))
+    for (const { onArrival } of arrived) this.tell(onArrival)
+    this.tell(onEnd)
     // A listener may end an optimistic call. All listeners have then heard of a newer snapshot.
-    for (const listener of this.#listeners) if (this.#snapshot === snapshot) this.#tell(() => listener(snapshot))
+    for (const listener of this.listeners) if (this.ownSnapshot === snapshot) this.tell(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }
 
   /** A listener that throws must not end the stream of the others. */
-  #tell(listener: (() => void) | undefined): void {
+  private tell(listener: (() => void) | undefined): void {
     try {
       listener?.()
     } catch (defect) {
-      this.#client.fork(Effect.logError("A listener of live queries has thrown an error", defect))
+      this.client.fork(Effect.logError("A listener of live queries has thrown an error", defect))
     }
   }
 }

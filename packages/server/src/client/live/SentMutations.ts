@@ -33,19 +33,19 @@ const decode = (text: string) =>
 export class SentMutations<Call> {
   /** The key of the query. */
   readonly key: string
-  readonly #store: string
-  readonly #feed: Feed
-  readonly #fork: Fork
-  readonly #sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
+  private readonly store: string
+  private readonly feed: Feed
+  private readonly fork: Fork
+  private readonly sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
   /** Those of which the last frame does not say whether it has their changes. */
-  readonly #uncertain = new Set<Call>()
-  #isRefused = false
+  private readonly uncertain = new Set<Call>()
+  private isRefused = false
 
   constructor(store: string, feed: Feed, fork: Fork) {
     this.key = progressTag(store)
-    this.#store = store
-    this.#feed = feed
-    this.#fork = fork
+    this.store = store
+    this.feed = feed
+    this.fork = fork
   }
 
   /**
@@ -53,46 +53,46 @@ export class SentMutations<Call> {
    * `soon`: the query is loading or late. `no`: the server has refused the query, for example by a limit.
    */
   get isKnown(): "yes" | "soon" | "no" {
-    return this.#uncertain.size === 0 ? "yes" : this.#isRefused ? "no" : "soon"
+    return this.uncertain.size === 0 ? "yes" : this.isRefused ? "no" : "soon"
   }
 
   /** Called for each copy. */
   add(call: Call, mutation: SentMutation): void {
-    if (this.#sent.has(call)) return
+    if (this.sent.has(call)) return
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
     const query: LiveQuery<Progress, string> = {
       key: this.key,
-      "~request": { store: this.#store, tag: this.key, payload, refusal: undefined, decode }
+      "~request": { store: this.store, tag: this.key, payload, refusal: undefined, decode }
     }
-    this.#sent.set(call, { ...mutation, unsubscribe: this.#feed.subscribe(query) })
+    this.sent.set(call, { ...mutation, unsubscribe: this.feed.subscribe(query) })
   }
 
   /** Returns whether the last frame was uncertain about this call. */
   remove(call: Call): boolean {
-    const unsubscribe = this.#sent.get(call)?.unsubscribe
-    if (unsubscribe !== undefined) this.#fork(Effect.delay(Effect.sync(unsubscribe), lingerMillis))
-    this.#sent.delete(call)
-    return this.#uncertain.delete(call)
+    const unsubscribe = this.sent.get(call)?.unsubscribe
+    if (unsubscribe !== undefined) this.fork(Effect.delay(Effect.sync(unsubscribe), lingerMillis))
+    this.sent.delete(call)
+    return this.uncertain.delete(call)
   }
 
   /** Called after each frame, with its result of the query. Returns the mutations that it includes. */
   compare(shown: Shown | undefined): ReadonlyArray<Call> {
-    if (this.#sent.size === 0) return []
+    if (this.sent.size === 0) return []
     // A query that is asked for again keeps its earlier failure until it has loaded.
-    this.#isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)
+    this.isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)
     if (shown?.isCurrent !== true || Exit.isFailure(shown.exit)) {
-      for (const call of this.#sent.keys()) this.#uncertain.add(call)
+      for (const call of this.sent.keys()) this.uncertain.add(call)
       return []
     }
-    this.#uncertain.clear()
+    this.uncertain.clear()
     const progress = shown.exit.value as Progress // see `add`
     const hasEnded = ({ isExpired, number }: SentMutation) =>
       progress.last === 0 ? isExpired() : includes(progress, number)
-    return [...this.#sent].flatMap(([call, mutation]) => (hasEnded(mutation) ? call : []))
+    return [...this.sent].flatMap(([call, mutation]) => (hasEnded(mutation) ? call : []))
   }
 
   /** Called when no result of the last frame is current any more. */
   forgetFrame(): void {
-    this.#uncertain.clear()
+    this.uncertain.clear()
   }
 }

@@ -27,47 +27,47 @@ const pageEvents = ["online", "visibilitychange"]
 
 export class Backoff {
   /** See `Transport`. */
-  readonly #page: Partial<EventTarget> | undefined
+  private readonly page: Partial<EventTarget> | undefined
   /** Attempts since a connection has lasted, and the time between them. */
-  #attempts = 0
-  #waitedMillis = 0
-  readonly #isWanted = Latch.makeUnsafe()
+  private attempts = 0
+  private waitedMillis = 0
+  private readonly isWanted = Latch.makeUnsafe()
 
   constructor(page: Partial<EventTarget> | undefined) {
-    this.#page = page
+    this.page = page
   }
 
   /** Called when a connection has lasted. Returns whether anything has hurried since the last time. */
   reset(): boolean {
-    this.#attempts = this.#waitedMillis = 0
-    return this.#isWanted.closeUnsafe()
+    this.attempts = this.waitedMillis = 0
+    return this.isWanted.closeUnsafe()
   }
 
   /** Cuts the present or the next wait down to the usual backoff. */
-  readonly hurry = (): void => void this.#isWanted.openUnsafe()
+  readonly hurry = (): void => void this.isWanted.openUnsafe()
 
   /** Hurries at the events of a browser, until the scope ends. */
   get listen(): Effect.Effect<void, never, Scope.Scope> {
     return Effect.acquireRelease(
-      Effect.sync(() => pageEvents.forEach((name) => this.#page?.addEventListener?.(name, this.hurry))),
-      () => Effect.sync(() => pageEvents.forEach((name) => this.#page?.removeEventListener?.(name, this.hurry)))
+      Effect.sync(() => pageEvents.forEach((name) => this.page?.addEventListener?.(name, this.hurry))),
+      () => Effect.sync(() => pageEvents.forEach((name) => this.page?.removeEventListener?.(name, this.hurry)))
     )
   }
 
   /** `usualMillis`: the longest backoff of a client that needs its server. */
   wait(usualMillis: number, needsLogin: boolean): Effect.Effect<void> {
-    const doubled = firstMillis * 2 ** this.#attempts
-    if (this.#attempts++ === 0) return Effect.void
-    const ofPage = this.#page === undefined ? 0 : Math.min(maxPageMillis, this.#waitedMillis * shareOfOutage)
+    const doubled = firstMillis * 2 ** this.attempts
+    if (this.attempts++ === 0) return Effect.void
+    const ofPage = this.page === undefined ? 0 : Math.min(maxPageMillis, this.waitedMillis * shareOfOutage)
     const short = Math.min(usualMillis, doubled)
     const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : ofPage)
     return Effect.gen({ self: this }, function* () {
       const jitter = 0.5 + (yield* Random.next) / 2
       yield* Effect.sleep(short * jitter)
       const isHurried =
-        long > short && (yield* Effect.timeoutOption(this.#isWanted.await, (long - short) * jitter))._tag === "Some"
-      this.#isWanted.closeUnsafe()
-      this.#waitedMillis += (isHurried ? short : long) * jitter
+        long > short && (yield* Effect.timeoutOption(this.isWanted.await, (long - short) * jitter))._tag === "Some"
+      this.isWanted.closeUnsafe()
+      this.waitedMillis += (isHurried ? short : long) * jitter
     })
   }
 }

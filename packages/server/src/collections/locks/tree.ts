@@ -75,68 +75,68 @@ const isRefusal = (error: unknown): boolean =>
 /** Upgrades and downgrades a held lock. A change begins only when the store has all earlier ones. */
 class Changes {
   token: number
-  readonly #held: RemoteHold
-  readonly #send: Stub<TreeTable>["send"]
-  readonly #mutex = Semaphore.makeUnsafe(1)
+  private readonly held: RemoteHold
+  private readonly send: Stub<TreeTable>["send"]
+  private readonly mutex = Semaphore.makeUnsafe(1)
   /** What the holder relies on. */
-  #claims: WirePaths
+  private claims: WirePaths
   /** The last downgrade. It goes on if its caller is interrupted. */
-  #last: Effect.Effect<unknown> = Effect.void
+  private last: Effect.Effect<unknown> = Effect.void
 
   constructor(held: RemoteHold, claims: WirePaths, send: Stub<TreeTable>["send"]) {
     this.token = held.grant.token
-    this.#held = held
-    this.#claims = claims
-    this.#send = send
+    this.held = held
+    this.claims = claims
+    this.send = send
   }
 
   upgrade(more: WirePaths): Effect.Effect<void, Failure, Remote> {
-    const { name, queue, requester, session } = this.#held
-    return this.#exclusively((fiber, restore) => {
+    const { name, queue, requester, session } = this.held
+    return this.exclusively((fiber, restore) => {
       const id = session.requests.next()
       const sent = beginWait(
-        this.#send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
+        this.send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
       )
       const asked = session.run(outsideRemoteLocks(Effect.provideService(sent, Remote, requester.remote)))
       return Effect.map(
-        Effect.onError(restore(asked), () => session.withinGrace(this.#reduce(this.#claims, id))),
+        Effect.onError(restore(asked), () => session.withinGrace(this.reduce(this.claims, id))),
         (token) => {
           session.requests.release(id)
           this.token = token
-          this.#claims = { read: [...this.#claims.read, ...more.read], write: [...this.#claims.write, ...more.write] }
+          this.claims = { read: [...this.claims.read, ...more.read], write: [...this.claims.write, ...more.write] }
         }
       )
     })
   }
 
   downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {
-    return this.#exclusively((_, restore) => restore(Fiber.join(this.#reduce(less))))
+    return this.exclusively((_, restore) => restore(Fiber.join(this.reduce(less))))
   }
 
-  #exclusively(
+  private exclusively(
     change: (fiber: Fiber.Fiber<unknown, unknown>, restore: Restore) => Effect.Effect<void, Failure | SessionLost>
   ): Effect.Effect<void, Failure> {
-    const held = this.#held
+    const held = this.held
     const run = Effect.uninterruptibleMask((restore) =>
       Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : held.failAsLost()))
     )
-    const afterLast = Effect.suspend(() => Effect.andThen(this.#last, run))
-    return asLockLost(held.queue, this.#mutex.withPermit(afterLast))
+    const afterLast = Effect.suspend(() => Effect.andThen(this.last, run))
+    return asLockLost(held.queue, this.mutex.withPermit(afterLast))
   }
 
   /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */
-  #reduce(claims: WirePaths, abandoned?: CallId) {
-    const { name, requester, session } = this.#held
+  private reduce(claims: WirePaths, abandoned?: CallId) {
+    const { name, requester, session } = this.held
     const id = session.requests.next()
-    const sent = this.#send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })
+    const sent = this.send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })
     const reduced = Effect.map(Effect.provideService(sent, Remote, requester.remote), () => {
-      this.#claims = claims
+      this.claims = claims
       session.requests.release(id)
       if (abandoned !== undefined) session.requests.release(abandoned)
     })
     // If an upgrade can't be taken back, only the end of the lock or the session removes it.
     const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
-    this.#last = Fiber.await(fiber)
+    this.last = Fiber.await(fiber)
     return fiber
   }
 }

@@ -12,11 +12,11 @@ type Refuse = (error: StoreError) => Effect.Effect<never, StoreError>
 
 /** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `Overloaded`. */
 export class Open {
-  readonly #limit: string
-  readonly #max: number
-  readonly #side: string
-  readonly #refuse: Refuse
-  #count = 0
+  private readonly limit: string
+  private readonly max: number
+  private readonly side: string
+  private readonly refuse: Refuse
+  private count = 0
 
   /** `limit`: the name of the option. `side`: who has this option. */
   constructor(
@@ -25,10 +25,10 @@ export class Open {
     side: "client" | "server",
     refuse: Refuse = Effect.fail
   ) {
-    this.#limit = limit
-    this.#max = max
-    this.#side = side
-    this.#refuse = refuse
+    this.limit = limit
+    this.max = max
+    this.side = side
+    this.refuse = refuse
   }
 
   /** Runs a call, and counts it until it ends. */
@@ -39,13 +39,13 @@ export class Open {
     return Effect.suspend(() => {
       let isCounted = false
       const counted = Effect.withFiber((fiber) => {
-        const refused = this.#enter(name)
-        if (refused !== undefined) return this.#refuse(refused)
+        const refused = this.enter(name)
+        if (refused !== undefined) return this.refuse(refused)
         isCounted = true
         return start(fiber)
       })
       return Effect.onExitPrimitive(counted, () => {
-        if (isCounted) this.#leave()
+        if (isCounted) this.leave()
         return undefined
       })
     })
@@ -54,23 +54,23 @@ export class Open {
   stream<A, R>(name: string, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const opened = Effect.acquireRelease(
       Effect.suspend(() => {
-        const refused = this.#enter(name)
-        return refused === undefined ? Effect.void : this.#refuse(refused)
+        const refused = this.enter(name)
+        return refused === undefined ? Effect.void : this.refuse(refused)
       }),
-      () => Effect.sync(() => this.#leave())
+      () => Effect.sync(() => this.leave())
     )
     return Stream.unwrap(Effect.as(opened, self))
   }
 
   /** Counts one more, or returns why it may not start. */
-  #enter(name: string): StoreError | undefined {
-    if (this.#count >= this.#max) return tooManyCalls(name, this.#limit, this.#max, this.#side)
-    this.#count++
+  private enter(name: string): StoreError | undefined {
+    if (this.count >= this.max) return tooManyCalls(name, this.limit, this.max, this.side)
+    this.count++
     return undefined
   }
 
-  #leave(): void {
-    this.#count--
+  private leave(): void {
+    this.count--
   }
 }
 

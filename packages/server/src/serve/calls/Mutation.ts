@@ -32,64 +32,64 @@ export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
 const wouldWait = new OutOfOrder({ isPast: false })
 
 export class Mutation {
-  readonly #call: PipelinedCall
-  readonly #store: StoreKey<any>
-  readonly #mayWait: boolean
+  private readonly call: PipelinedCall
+  private readonly store: StoreKey<any>
+  private readonly mayWait: boolean
 
   constructor(call: PipelinedCall, store: StoreKey<any>, mayWait: boolean) {
-    this.#call = call
-    this.#store = store
-    this.#mayWait = mayWait
+    this.call = call
+    this.store = store
+    this.mayWait = mayWait
   }
 
   /** Runs the transactions of the mutation. Unless they find a stored outcome, they must use `inOrder`. */
   run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
     const beginWait = () => {
-      const marked = Effect.flatMap(this.#entry, (entry) =>
-        this.#refusal(entry) === undefined ? this.#write(entry, true) : Effect.void
+      const marked = Effect.flatMap(this.entry, (entry) =>
+        this.refusal(entry) === undefined ? this.write(entry, true) : Effect.void
       )
-      return Effect.andThen(Tx.transactWith(marked, { store: this.#store }), tried)
+      return Effect.andThen(Tx.transactWith(marked, { store: this.store }), tried)
     }
     const tried: AnyEffect<A> = Effect.catchIf(transactions, (error) => error === wouldWait, beginWait)
-    return this.#call.afterEarlierWrite(tried, isTooEarly)
+    return this.call.afterEarlierWrite(tried, isTooEarly)
   }
 
   /** Runs the step that makes and stores the outcome. `isDenied`: the user lacks the right, and must not fill the store. */
   inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
-    return Effect.flatMap(this.#entry, (entry) => {
-      const refusal = this.#refusal(entry)
+    return Effect.flatMap(this.entry, (entry) => {
+      const refusal = this.refusal(entry)
       if (refusal !== undefined) return Effect.fail(refusal)
       if (isDenied && entry.last === 0) return step
       const insteadOfWait = () =>
-        Effect.fail(this.#others(entry).length < maxWaitingMutations ? wouldWait : tooManyWait())
-      const isFirstTry = this.#call.order.number > entry.last
-      return Effect.tap(this.#mayWait && isFirstTry ? Tx.orElse(step, insteadOfWait) : step, this.#write(entry, false))
+        Effect.fail(this.others(entry).length < maxWaitingMutations ? wouldWait : tooManyWait())
+      const isFirstTry = this.call.order.number > entry.last
+      return Effect.tap(this.mayWait && isFirstTry ? Tx.orElse(step, insteadOfWait) : step, this.write(entry, false))
     })
   }
 
-  get #entry(): AnyEffect<PipelineEntry> {
-    return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.#store, user, this.#call.order.pipeline))
+  private get entry(): AnyEffect<PipelineEntry> {
+    return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.store, user, this.call.order.pipeline))
   }
 
   /** Refuses a copy if the mutation is over already, or if the one before it was not tried yet. */
-  #refusal(progress: Progress): OutOfOrder | undefined {
-    const { number, previous } = this.#call.order
+  private refusal(progress: Progress): OutOfOrder | undefined {
+    const { number, previous } = this.call.order
     const isPast = includes(progress, number)
     return isPast || progress.last < previous ? new OutOfOrder({ isPast }) : undefined
   }
 
   /** Returns the other mutations that wait. Without a `previous`, the page has given up all earlier ones. */
-  #others({ waiting }: Progress): ReadonlyArray<number> {
-    const { number, previous } = this.#call.order
+  private others({ waiting }: Progress): ReadonlyArray<number> {
+    const { number, previous } = this.call.order
     return waiting.filter((other) => (previous === 0 ? other > number : other !== number))
   }
 
-  #write(entry: PipelineEntry, waits: boolean): AnyEffect {
+  private write(entry: PipelineEntry, waits: boolean): AnyEffect {
     return Effect.withFiber((fiber) => {
-      const { number } = this.#call.order
-      const waiting = waits ? [...this.#others(entry), number] : this.#others(entry)
-      this.#call.noteWrite(fiber)
-      return writeEntry(this.#store, { ...entry, last: Math.max(entry.last, number), waiting }, keepMutationMillis)
+      const { number } = this.call.order
+      const waiting = waits ? [...this.others(entry), number] : this.others(entry)
+      this.call.noteWrite(fiber)
+      return writeEntry(this.store, { ...entry, last: Math.max(entry.last, number), waiting }, keepMutationMillis)
     })
   }
 }

@@ -70,117 +70,120 @@ export class PipelinedCall {
    * has taken. So `idempotency.ts` notes that first, and then runs this.
    */
   lastWrite: AnyEffect | undefined
-  readonly #order: Order
-  readonly #pipeline: Pipeline
-  readonly #arrival: number
+  private readonly ownOrder: Order
+  private readonly pipeline: Pipeline
+  private readonly arrival: number
   /** Whether all calls before it had ended when it arrived. */
-  readonly #wasFirst: boolean
-  #previous: PipelinedCall | undefined
-  #state: "ordered" | "behindFailure" | "waiting" | "ended"
-  #timing: "unchecked" | "checked" | "early" = "unchecked"
+  private readonly wasFirst: boolean
+  private previous: PipelinedCall | undefined
+  private state: "ordered" | "behindFailure" | "waiting" | "ended"
+  private timing: "unchecked" | "checked" | "early" = "unchecked"
   /** How often it has written the entry. */
-  #writes = 0
+  private writes = 0
   /** The later calls that wait until this one writes the entry or leaves. */
-  #waiters: Array<() => void> = []
+  private waiters: Array<() => void> = []
 
   constructor(order: Order, pipeline: Pipeline) {
-    this.#order = order
-    this.#pipeline = pipeline
-    this.#arrival = ++pipeline.arrivals
-    this.#state = pipeline.owed.has(order.previous) ? "behindFailure" : "ordered"
+    this.ownOrder = order
+    this.pipeline = pipeline
+    this.arrival = ++pipeline.arrivals
+    this.state = pipeline.owed.has(order.previous) ? "behindFailure" : "ordered"
     // A new copy of a failed call arrives behind later calls. It is inserted by its number, so those stay in the list.
     let higher: PipelinedCall | undefined
     let lower = pipeline.last
-    while (lower !== undefined && lower.#order.number > order.number) lower = (higher = lower).#lower
-    this.#previous = lower
+    while (lower !== undefined && lower.ownOrder.number > order.number) lower = (higher = lower).lower
+    this.previous = lower
     if (higher === undefined) pipeline.last = this
-    else higher.#previous = this
-    this.#wasFirst = order.previous === 0 && this.#before === undefined
+    else higher.previous = this
+    this.wasFirst = order.previous === 0 && this.before === undefined
   }
 
   get order(): Order {
-    return this.#order
+    return this.ownOrder
   }
 
   /** Whether the call before has failed. Then the calls after this one must fail, even if it has a stored result. */
   get isBehindFailure(): boolean {
-    return this.#state === "behindFailure"
+    return this.state === "behindFailure"
   }
 
   /** Whether a result may come from a snapshot that lacks the commits of the calls before this one (`asReader`). */
   get mayMissCommits(): boolean {
-    return !this.#order.followsUnknown && (this.#wasFirst || this.#pipeline.hasDataWrites !== true)
+    return !this.ownOrder.followsUnknown && (this.wasFirst || this.pipeline.hasDataWrites !== true)
   }
 
   noteDataWrite(): void {
-    this.#pipeline.hasDataWrites = true
+    this.pipeline.hasDataWrites = true
   }
 
   /** Notes that the call before it has failed, and may come again. */
   noteFailure(): void {
-    if (this.#state === "ordered") this.#state = "behindFailure"
+    if (this.state === "ordered") this.state = "behindFailure"
   }
 
   /** Notes that a function waits. A later call may bring what it needs, so later calls pass it. */
   noteWait(fiber: Fiber.Fiber<unknown, unknown>): void {
-    if (!this.#hasLeft) this.#leave("waiting", fiber)
+    if (!this.hasLeft) this.leave("waiting", fiber)
   }
 
   /** Notes that an attempt writes the entry. */
   noteWrite(fiber: Fiber.Fiber<unknown, unknown>): void {
-    this.#writes++
-    this.#wakeNext(fiber)
+    this.writes++
+    this.wakeNext(fiber)
   }
 
   end(fiber: Fiber.Fiber<unknown, unknown>): void {
-    this.#leave("ended", fiber)
+    this.leave("ended", fiber)
   }
 
   /** Whether the call has *left* the pipeline: later calls don't wait for it any more. */
-  get #hasLeft(): boolean {
-    return this.#state === "waiting" || this.#state === "ended"
+  private get hasLeft(): boolean {
+    return this.state === "waiting" || this.state === "ended"
   }
 
   /** The next call below this one that is still in the pipeline. */
-  get #lower(): PipelinedCall | undefined {
-    let lower = this.#previous
-    while (lower !== undefined && lower.#hasLeft) lower = lower.#previous
-    return (this.#previous = lower)
+  private get lower(): PipelinedCall | undefined {
+    let lower = this.previous
+    while (lower !== undefined && lower.hasLeft) lower = lower.previous
+    return (this.previous = lower)
   }
 
   /** The call that must commit before this one. A copy that arrived later may queue behind it, and is skipped. */
-  get #before(): PipelinedCall | undefined {
-    let before = this.#lower
-    while (before !== undefined && (before.#arrival > this.#arrival || before.#order.number === this.#order.number))
-      before = before.#lower
-    invariant(before === undefined || before.#order.number < this.#order.number, "a call waits only for earlier calls")
+  private get before(): PipelinedCall | undefined {
+    let before = this.lower
+    while (before !== undefined && (before.arrival > this.arrival || before.ownOrder.number === this.ownOrder.number))
+      before = before.lower
+    invariant(
+      before === undefined || before.ownOrder.number < this.ownOrder.number,
+      "a call waits only for earlier calls"
+    )
     return before
   }
 
-  #leave(state: "waiting" | "ended", fiber: Fiber.Fiber<unknown, unknown>): void {
-    this.#previous = this.#lower
-    this.#state = state
-    this.#wakeNext(fiber)
+  private leave(state: "waiting" | "ended", fiber: Fiber.Fiber<unknown, unknown>): void {
+    this.previous = this.lower
+    this.state = state
+    this.wakeNext(fiber)
   }
 
   /** The next call runs in a later iteration of the event loop, when the commit of this one is queued. */
-  #wakeNext(fiber: Fiber.Fiber<unknown, unknown>): void {
-    if (this.#waiters.length > 0)
-      for (const wake of this.#waiters.splice(0)) fiber.currentDispatcher.scheduleTask(wake, 0)
+  private wakeNext(fiber: Fiber.Fiber<unknown, unknown>): void {
+    if (this.waiters.length > 0)
+      for (const wake of this.waiters.splice(0)) fiber.currentDispatcher.scheduleTask(wake, 0)
   }
 
-  #untilProgress(): Effect.Effect<void> {
-    return Effect.callback((resume) => void this.#waiters.push(() => resume(Effect.void)))
+  private untilProgress(): Effect.Effect<void> {
+    return Effect.callback((resume) => void this.waiters.push(() => resume(Effect.void)))
   }
 
   /** Whether a copy of an earlier call may still come. Most calls are alone, and need not record their number. */
-  get #mustRecordNumber(): boolean {
-    return this.#order.previous !== 0 || this.#order.followsUnknown
+  private get mustRecordNumber(): boolean {
+    return this.ownOrder.previous !== 0 || this.ownOrder.followsUnknown
   }
 
   /** `last`: the highest number that the pipeline has recorded. */
-  #refusal(last: number): Effect.Effect<never, StoreError> | undefined {
-    if (last > this.#order.number) return refusal("Overtaken", "a later call of this client has taken effect first")
+  private refusal(last: number): Effect.Effect<never, StoreError> | undefined {
+    if (last > this.ownOrder.number) return refusal("Overtaken", "a later call of this client has taken effect first")
     if (this.isBehindFailure) return refusal("StoreLost", "the store has failed at the call before it")
     return undefined
   }
@@ -188,8 +191,8 @@ export class PipelinedCall {
   /** Runs a call when all calls before it have ended. */
   afterEarlier<A>(run: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
-      const before = this.#before
-      return before === undefined ? run : Effect.andThen(before.#untilProgress(), this.afterEarlier(run))
+      const before = this.before
+      return before === undefined ? run : Effect.andThen(before.untilProgress(), this.afterEarlier(run))
     })
   }
 
@@ -198,16 +201,16 @@ export class PipelinedCall {
    * write. The call then fails as early, and runs again when all before it have ended.
    */
   afterEarlierWrite<A>(run: AnyEffect<A>, isEarly: (error: unknown) => boolean): AnyEffect<A> {
-    return Effect.flatMap(this.#untilEarlierWrite(), () =>
-      this.#before === undefined ? run : Effect.catchIf(run, isEarly, () => this.afterEarlier(run))
+    return Effect.flatMap(this.untilEarlierWrite(), () =>
+      this.before === undefined ? run : Effect.catchIf(run, isEarly, () => this.afterEarlier(run))
     )
   }
 
-  #untilEarlierWrite(): Effect.Effect<void> {
+  private untilEarlierWrite(): Effect.Effect<void> {
     return Effect.suspend(() => {
-      const before = this.#before
-      if (before === undefined || before.#writes > 0) return Effect.void
-      return Effect.andThen(before.#untilProgress(), this.#untilEarlierWrite())
+      const before = this.before
+      if (before === undefined || before.writes > 0) return Effect.void
+      return Effect.andThen(before.untilProgress(), this.untilEarlierWrite())
     })
   }
 
@@ -219,17 +222,15 @@ export class PipelinedCall {
    */
   retryingIfEarly<A>(transaction: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
-      const first = this.#before
+      const first = this.before
       if (first === undefined) return transaction
-      const writes = first.#writes
+      const writes = first.writes
       const answered = Effect.flatMap(transaction, (value) => this.afterEarlier(Effect.succeed(value)))
       return Effect.catchCause(answered, (cause) => {
-        if (this.#timing !== "early") return Effect.failCause(cause)
-        this.#timing = "checked"
+        if (this.timing !== "early") return Effect.failCause(cause)
+        this.timing = "checked"
         const again = this.retryingIfEarly(transaction)
-        return this.#before === first && first.#writes === writes
-          ? Effect.andThen(first.#untilProgress(), again)
-          : again
+        return this.before === first && first.writes === writes ? Effect.andThen(first.untilProgress(), again) : again
       })
     })
   }
@@ -240,12 +241,12 @@ export class PipelinedCall {
     const tried: AnyEffect<A | typeof waits> = isFunction ? Tx.orElse(run, () => Effect.succeed(waits)) : run
     return Effect.withFiber((fiber) => {
       const body = Effect.suspend(() => {
-        const [first, { successes }] = [this.#before, this.#pipeline]
+        const [first, { successes }] = [this.before, this.pipeline]
         // A commit checks its reads. A failure or a wait does not, and may have missed a call that has just ended.
         const mustSee = (end: End) =>
-          end === "success" || this.#hasLeft || this.#pipeline.successes === successes ? this.#before : first
+          end === "success" || this.hasLeft || this.pipeline.successes === successes ? this.before : first
         const check = (end: End) =>
-          Effect.flatMap(this.#briefWait(), () => this.#check(store, fiber, end, mustSee, takes))
+          Effect.flatMap(this.briefWait(), () => this.check(store, fiber, end, mustSee, takes))
         return Effect.matchCauseEffect(tried, {
           onSuccess: (value) =>
             value === waits ? Effect.andThen(check("wait"), Tx.retry) : Effect.as(check("success"), value),
@@ -261,12 +262,12 @@ export class PipelinedCall {
    * again, one call after the other. But an attempt may hold keys for which that call queues. So only the first attempt
    * waits, and not long.
    */
-  #briefWait(): Effect.Effect<unknown> {
-    const isFirst = this.#timing === "unchecked"
-    this.#timing = "checked"
-    const before = this.#before
-    return isFirst && before !== undefined && before.#writes === 0
-      ? Effect.timeoutOption(this.#untilEarlierWrite(), briefMillis)
+  private briefWait(): Effect.Effect<unknown> {
+    const isFirst = this.timing === "unchecked"
+    this.timing = "checked"
+    const before = this.before
+    return isFirst && before !== undefined && before.writes === 0
+      ? Effect.timeoutOption(this.untilEarlierWrite(), briefMillis)
       : Effect.void
   }
 
@@ -275,35 +276,35 @@ export class PipelinedCall {
    * call if it is too late. Otherwise a successful call writes its number. `mustSee` returns the call whose write of
    * the entry the attempt must find.
    */
-  #check(
+  private check(
     store: StoreKey<any>,
     fiber: Fiber.Fiber<unknown, unknown>,
     end: End,
     mustSee: (end: End) => PipelinedCall | undefined,
     takes: boolean
   ): AnyEffect<unknown> {
-    const { pipeline, number } = this.#order
-    invariant(this.#state !== "ended", "a call that has ended commits nothing")
+    const { pipeline, number } = this.ownOrder
+    invariant(this.state !== "ended", "a call that has ended commits nothing")
     this.lastWrite = undefined
     // A function that waits must not read the entry. Each later call writes it, and would wake the function.
-    if (this.#hasLeft && this.#before === undefined) return Effect.void
+    if (this.hasLeft && this.before === undefined) return Effect.void
     return Effect.flatMap(readEntry(store, callerOf(fiber).user, pipeline), (entry): AnyEffect => {
       const { last } = entry
       const before = mustSee(end)
-      if (before !== undefined && last < before.#order.number) {
-        this.#timing = "early"
+      if (before !== undefined && last < before.ownOrder.number) {
+        this.timing = "early"
         // An interruption is no outcome of the call, so nothing records it.
         return Effect.interrupt
       }
       // The call before has taken effect on another server, and may have written anything.
-      if (before !== undefined && before.#writes === 0) this.noteDataWrite()
-      if (this.#hasLeft) return Effect.void
+      if (before !== undefined && before.writes === 0) this.noteDataWrite()
+      if (this.hasLeft) return Effect.void
       // A function that waits may have been passed on an earlier connection, without its client knowing.
-      const refused = this.#refusal(end === "wait" ? 0 : last)
+      const refused = this.refusal(end === "wait" ? 0 : last)
       if (refused !== undefined) return refused
       // The next call waits for the end of one that has not written the entry.
-      if (end !== "success" || !this.#mustRecordNumber) return Effect.void
-      invariant(this.#state === "ordered" && last <= number, "calls write the entry of their pipeline in order")
+      if (end !== "success" || !this.mustRecordNumber) return Effect.void
+      invariant(this.state === "ordered" && last <= number, "calls write the entry of their pipeline in order")
       this.noteWrite(fiber)
       const write = writeEntry(store, { ...entry, last: number })
       if (!takes) return write

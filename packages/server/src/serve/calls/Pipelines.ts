@@ -41,12 +41,12 @@ const limitOwed = ({ pipelines }: Connection): void => {
 
 /** The pipelines of a server. */
 export class Pipelines {
-  readonly #connections = new WeakMap<ServerClient, Connection>()
+  private readonly connections = new WeakMap<ServerClient, Connection>()
 
   /** Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. */
   call<A>(client: ServerClient, order: Order, run: (call: PipelinedCall) => AnyEffect<A>): AnyEffect<A> {
-    let connection = this.#connections.get(client)
-    if (connection === undefined) this.#connections.set(client, (connection = { pipelines: new Map(), failures: 0 }))
+    let connection = this.connections.get(client)
+    if (connection === undefined) this.connections.set(client, (connection = { pipelines: new Map(), failures: 0 }))
     const { pipelines } = connection
     return Effect.withFiber((fiber) => {
       const pipeline: Pipeline = pipelines.get(order.pipeline) ?? {

@@ -52,34 +52,33 @@ export class Lane {
   readonly backlog: Backlog
   /** Bytes of the calls that wait or run. The owner of the lane counts them. */
   bytes = 0
-  readonly #policy: Policy
-  readonly #clock: Clock.Clock
+  private readonly policy: Policy
+  private readonly clock: Clock.Clock
   /** The queue of each connection, in the order in which they are served. None is empty. */
-  readonly #queues = new Map<object, Set<Permit>>()
-  #queued = 0
-  #queuedQuiet = 0
+  private readonly queues = new Map<object, Set<Permit>>()
+  private queued = 0
+  private queuedQuiet = 0
   /** When the oldest queued call has arrived. */
-  #oldestSince: number | undefined
-  #running = 0
-  #lastStarted: Permit | undefined
+  private oldestSince: number | undefined
+  private running = 0
+  private lastStarted: Permit | undefined
   /** How long calls have blocked the event loop since the lane's last pause. */
-  #busyMillis = 0
-  #isDrainScheduled = false
-  #isWatched = false
+  private busyMillis = 0
+  private isDrainScheduled = false
+  private isWatched = false
 
   constructor(policy: Policy, maxQueueMillis: number, clock: Clock.Clock) {
     this.backlog = new Backlog(maxQueueMillis)
-    this.#policy = policy
-    this.#clock = clock
+    this.policy = policy
+    this.clock = clock
   }
 
   /** Returns whether the call may run at once. If not, `wait` for a permit. In both cases, `leave` at its end. */
   enter(permit: Permit): boolean {
     this.backlog.arrive(permit.weight)
-    const isBehind =
-      this.#queued > 0 && (!permit.isQuiet || this.#queuedQuiet > 0 || this.#queues.has(permit.connection))
-    if (isBehind || !this.#hasCapacity(permit)) return false
-    this.#start(permit)
+    const isBehind = this.queued > 0 && (!permit.isQuiet || this.queuedQuiet > 0 || this.queues.has(permit.connection))
+    if (isBehind || !this.hasCapacity(permit)) return false
+    this.start(permit)
     return true
   }
 
@@ -87,118 +86,118 @@ export class Lane {
   wait(permit: Permit, fiber: AnyFiber): Effect.Effect<boolean> {
     return Effect.callback((resume) => {
       permit.state = "queued"
-      permit.sinceMillis = this.#now()
+      permit.sinceMillis = this.now()
       permit.resume = (isStarted) => resume(Effect.succeed(isStarted))
-      const queue = this.#queues.get(permit.connection)
-      if (queue === undefined) this.#queues.set(permit.connection, new Set([permit]))
+      const queue = this.queues.get(permit.connection)
+      if (queue === undefined) this.queues.set(permit.connection, new Set([permit]))
       else queue.add(permit)
-      this.#queued++
-      if (permit.isQuiet) this.#queuedQuiet++
-      this.#oldestSince ??= permit.sinceMillis
-      this.#drainSoon(fiber)
-      this.#watch(fiber)
+      this.queued++
+      if (permit.isQuiet) this.queuedQuiet++
+      this.oldestSince ??= permit.sinceMillis
+      this.drainSoon(fiber)
+      this.watch(fiber)
     })
   }
 
   /** Idempotent. A call may leave before its end, if it no longer loads the store. */
   leave(permit: Permit, fiber: AnyFiber): void {
-    if (permit.state === "queued") return this.#dequeue(permit)
+    if (permit.state === "queued") return this.dequeue(permit)
     if (permit.state === "outside") return
-    const now = this.#now()
+    const now = this.now()
     permit.state = "outside"
-    this.#running -= permit.weight
+    this.running -= permit.weight
     this.backlog.took(now - permit.sinceMillis)
-    this.backlog.end(permit.weight, now, this.#oldestSince)
+    this.backlog.end(permit.weight, now, this.oldestSince)
     // If no call has started since, this one has probably blocked the event loop all the time. If it has only waited,
     // the needless pause is harmless.
-    if (permit === this.#lastStarted) this.#busyMillis += now - permit.sinceMillis
-    if (this.#queued > 0 || this.#busyMillis >= sliceMillis) this.#drainSoon(fiber)
+    if (permit === this.lastStarted) this.busyMillis += now - permit.sinceMillis
+    if (this.queued > 0 || this.busyMillis >= sliceMillis) this.drainSoon(fiber)
   }
 
-  #now(): number {
-    return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
+  private now(): number {
+    return Number(this.clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  #hasCapacity({ isQuiet }: Permit): boolean {
-    if (this.#busyMillis >= sliceMillis) return false
-    return !this.#policy.limitsRunning || this.#running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
+  private hasCapacity({ isQuiet }: Permit): boolean {
+    if (this.busyMillis >= sliceMillis) return false
+    return !this.policy.limitsRunning || this.running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
   }
 
-  #start(permit: Permit): void {
+  private start(permit: Permit): void {
     permit.state = "running"
-    permit.sinceMillis = this.#now()
-    this.#running += permit.weight
-    this.#lastStarted = permit
+    permit.sinceMillis = this.now()
+    this.running += permit.weight
+    this.lastStarted = permit
   }
 
-  #dequeue(permit: Permit): void {
-    const queue = this.#queues.get(permit.connection)!
+  private dequeue(permit: Permit): void {
+    const queue = this.queues.get(permit.connection)!
     queue.delete(permit)
-    if (queue.size === 0) this.#queues.delete(permit.connection)
+    if (queue.size === 0) this.queues.delete(permit.connection)
     permit.state = "outside"
-    if (permit.isQuiet) this.#queuedQuiet--
-    if (--this.#queued === 0) this.#oldestSince = undefined
+    if (permit.isQuiet) this.queuedQuiet--
+    if (--this.queued === 0) this.oldestSince = undefined
   }
 
   /**
    * In the next iteration of the event loop, refuses the calls that have waited too long, and starts those that fit.
    */
-  #drainSoon(fiber: AnyFiber): void {
-    if (this.#isDrainScheduled) return
-    this.#isDrainScheduled = true
+  private drainSoon(fiber: AnyFiber): void {
+    if (this.isDrainScheduled) return
+    this.isDrainScheduled = true
     fiber.currentDispatcher.scheduleTask(() => {
-      this.#isDrainScheduled = false
-      this.#busyMillis = 0
-      this.#refuseLate()
-      this.#startNext(fiber)
+      this.isDrainScheduled = false
+      this.busyMillis = 0
+      this.refuseLate()
+      this.startNext(fiber)
     }, 0)
   }
 
-  #refuseLate(): void {
+  private refuseLate(): void {
     const { maxQueueMillis, maxWaitMillis } = this.backlog
-    const latest = this.#now() - (this.#policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
-    this.#oldestSince = undefined
-    for (const queue of this.#queues.values()) {
+    const latest = this.now() - (this.policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
+    this.oldestSince = undefined
+    for (const queue of this.queues.values()) {
       for (const permit of queue) {
         if (permit.sinceMillis >= latest) {
-          this.#oldestSince = Math.min(this.#oldestSince ?? permit.sinceMillis, permit.sinceMillis)
+          this.oldestSince = Math.min(this.oldestSince ?? permit.sinceMillis, permit.sinceMillis)
           break
         }
-        this.#dequeue(permit)
+        this.dequeue(permit)
         permit.resume!(false)
       }
     }
   }
 
-  #startNext(fiber: AnyFiber): void {
-    const endMillis = this.#now() + sliceMillis
+  private startNext(fiber: AnyFiber): void {
+    const endMillis = this.now() + sliceMillis
     // The loop also visits a connection again that it has moved to the end.
-    for (const [connection, queue] of this.#queues) {
+    for (const [connection, queue] of this.queues) {
       const permit = queue.values().next().value!
-      if (!this.#hasCapacity(permit)) continue
-      this.#dequeue(permit)
-      if (this.#queues.delete(connection)) this.#queues.set(connection, queue)
-      this.#start(permit)
+      if (!this.hasCapacity(permit)) continue
+      this.dequeue(permit)
+      if (this.queues.delete(connection)) this.queues.set(connection, queue)
+      this.start(permit)
       permit.resume!(true)
       // The call has run until its first wait.
-      if (this.#now() >= endMillis) return this.#drainSoon(fiber)
+      if (this.now() >= endMillis) return this.drainSoon(fiber)
     }
   }
 
   /** Refuses late calls also while none ends, and reports the length of the queue, until it is empty. */
-  #watch({ context }: AnyFiber): void {
-    if (this.#isWatched) return
-    this.#isWatched = true
+  private watch({ context }: AnyFiber): void {
+    if (this.isWatched) return
+    this.isWatched = true
     let reported = 0
     const check = Effect.sync(() => {
-      this.#refuseLate()
-      queuedCalls.modifyUnsafe(this.#queued - reported, context)
-      reported = this.#queued
-      return (this.#isWatched = this.#queued > 0)
+      this.refuseLate()
+      queuedCalls.modifyUnsafe(this.queued - reported, context)
+      reported = this.queued
+      return (this.isWatched = this.queued > 0)
     })
     const checks = Effect.repeat(Effect.delay(check, this.backlog.maxQueueMillis / 2), {
       while: (isQueued) => isQueued
     })
-    Effect.runFork(Effect.provideService(checks, Clock.Clock, this.#clock))
+    Effect.runFork(Effect.provideService(checks, Clock.Clock, this.clock))
   }
 }

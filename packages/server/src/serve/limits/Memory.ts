@@ -35,13 +35,13 @@ class Share {
   bytes = 0
   readonly parts = new Map<string | Account, Share>()
   /** How often each thing is held: by a connection itself, or else by parts. */
-  readonly #held = new Map<Shared, number>()
+  private readonly held = new Map<Shared, number>()
   readonly parent: Share | undefined
-  readonly #key: string | Account
+  private readonly key: string | Account
 
   constructor(parent?: Share, key: string | Account = "") {
     this.parent = parent
-    this.#key = key
+    this.key = key
     parent?.parts.set(key, this)
   }
 
@@ -55,10 +55,10 @@ class Share {
   }
 
   hold(thing: Shared, times: number): void {
-    const before = this.#held.get(thing) ?? 0
+    const before = this.held.get(thing) ?? 0
     const after = before + times
-    if (after === 0) this.#held.delete(thing)
-    else this.#held.set(thing, after)
+    if (after === 0) this.held.delete(thing)
+    else this.held.set(thing, after)
     if (before > 0 && after > 0) return
     this.bytes += Math.sign(times) * thing.bytes
     this.parent?.hold(thing, Math.sign(times))
@@ -69,14 +69,14 @@ class Share {
    * ones get their responses in the end.
    */
   get largest(): Account {
-    if (typeof this.#key !== "string") return this.#key
+    if (typeof this.key !== "string") return this.key
     return [...this.parts.values()].reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
   }
 
   remove(): void {
-    for (const [thing, times] of this.#held) this.hold(thing, -times)
+    for (const [thing, times] of this.held) this.hold(thing, -times)
     this.add(-this.bytes)
-    this.parent?.parts.delete(this.#key)
+    this.parent?.parts.delete(this.key)
     if (this.parent?.parts.size === 0) this.parent.remove()
   }
 }
@@ -105,78 +105,78 @@ export class Account {
   /** The part that counts towards `maxLiveBytes`. `KeptResult` keeps it. */
   liveBytes = 0
   readonly memory: Memory
-  readonly #onEviction: (why: string) => void
-  readonly #calls = new Set<{ interruptUnsafe(): void }>()
-  #share: Share | undefined
+  private readonly onEviction: (why: string) => void
+  private readonly calls = new Set<{ interruptUnsafe(): void }>()
+  private share: Share | undefined
 
   /** `onEviction` must end the connection. It is called in the middle of the work of any connection. */
   constructor(memory: Memory, address: string, onEviction: (why: string) => void) {
     this.memory = memory
-    this.#onEviction = onEviction
-    this.#share = memory.total.part(unauthenticated).part(address).part(this)
+    this.onEviction = onEviction
+    this.share = memory.total.part(unauthenticated).part(address).part(this)
   }
 
   get isClosed(): boolean {
-    return this.#share === undefined
+    return this.share === undefined
   }
 
   /** Objects that stand for its user and its address, until it is closed. */
   get owners(): { readonly user: object; readonly address: object } | undefined {
-    const address = this.#share?.parent
+    const address = this.share?.parent
     return address && { user: address.parent!, address }
   }
 
   /** Call it before the account holds anything shared. `undefined` is the administrator. */
   assignTo(user: string | undefined, address: string): void {
-    if (this.#share === undefined) return
-    const { bytes } = this.#share
-    this.#share.remove()
+    if (this.share === undefined) return
+    const { bytes } = this.share
+    this.share.remove()
     const ofUser = this.memory.total.part(user ?? "")
-    this.#share = ofUser.part(address).part(this)
-    this.#share.add(bytes)
+    this.share = ofUser.part(address).part(this)
+    this.share.add(bytes)
   }
 
   /** A negative number gives bytes back. */
   add(bytes: number): void {
-    this.#share?.add(bytes)
-    this.#evictExcess()
+    this.share?.add(bytes)
+    this.evictExcess()
   }
 
   replace(before: Shared | undefined, after: Shared | undefined): void {
     if (before === after) return
-    if (before !== undefined) this.#share?.hold(before, -1)
-    if (after !== undefined) this.#share?.hold(after, 1)
-    this.#evictExcess()
+    if (before !== undefined) this.share?.hold(before, -1)
+    if (after !== undefined) this.share?.hold(after, 1)
+    this.evictExcess()
   }
 
   /** Counts bytes while a call runs. An eviction interrupts the call. */
   during<A, E, R>(bytes: number, call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.withFiber((fiber) => {
       const counted = Effect.suspend(() => {
-        this.#calls.add(fiber)
+        this.calls.add(fiber)
         this.add(bytes)
         return this.isClosed ? Effect.interrupt : call
       })
-      return Effect.onExitPrimitive(counted, () => void (this.#calls.delete(fiber) && this.add(-bytes)))
+      return Effect.onExitPrimitive(counted, () => void (this.calls.delete(fiber) && this.add(-bytes)))
     })
   }
 
   /** Idempotent. */
   close(): void {
-    this.#share?.remove()
-    this.#share = undefined
+    this.share?.remove()
+    this.share = undefined
     // The end of a socket reaches its calls only after the server has read all other sockets. By then, these could have
     // taken the same memory many times over.
-    queueMicrotask(() => this.#calls.forEach((call) => call.interruptUnsafe()))
+    queueMicrotask(() => this.calls.forEach((call) => call.interruptUnsafe()))
   }
 
-  #evictExcess(): void {
+  private evictExcess(): void {
     const { limits, total } = this.memory
     while (total.bytes > limits.maxClientBytes) {
       const { largest } = total
-      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most has lost a connection of ${largest.#share!.bytes} bytes`
+      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most has lost a connection of ${largest.share!.bytes} bytes`
       largest.close()
-      largest.#onEviction(why)
+      largest.onEviction(why)
     }
   }
 }

@@ -78,10 +78,10 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 export class Workload {
   readonly limits: { readonly [Name in keyof WorkLimits]-?: number }
-  readonly #users = new Map<string | undefined, Partial<Record<LaneName, Lane>>>()
+  private readonly lanesByUser = new Map<string | undefined, Partial<Record<LaneName, Lane>>>()
   /** With so many users, idle ones are forgotten. */
-  #sweepAt = 1024
-  readonly #refused = refusals()
+  private sweepAt = 1024
+  private readonly refused = refusals()
 
   /** Throws `RangeError` if a limit is no whole number. */
   constructor(limits: WorkLimits) {
@@ -95,7 +95,7 @@ export class Workload {
 
   /** The number of users that have lanes. */
   get users(): number {
-    return this.#users.size
+    return this.lanesByUser.size
   }
 
   /**
@@ -113,8 +113,8 @@ export class Workload {
       const permit: Permit = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
       // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
-        const own = this.#laneOf(work, fiber)
-        const error = this.#count(work, own, fiber)
+        const own = this.laneOf(work, fiber)
+        const error = this.count(work, own, fiber)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
         const releasePermit = () => own.leave(permit, fiber)
@@ -135,8 +135,8 @@ export class Workload {
   /** Counts a stream until it ends. */
   stream<A, R>(work: Work, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const counted = Effect.withFiber((fiber) => {
-      const lane = this.#laneOf(work, fiber)
-      const error = this.#count(work, lane, fiber)
+      const lane = this.laneOf(work, fiber)
+      const error = this.count(work, lane, fiber)
       return error === undefined ? Effect.succeed(lane) : this.refuse(work.user, error)
     })
     const opened = Effect.acquireRelease(counted, (lane) => Effect.sync(() => add(work, lane, -1)))
@@ -148,28 +148,28 @@ export class Workload {
     const { reason } = error
     const limit = "limit" in reason ? reason.limit : reason._tag
     return Effect.andThen(
-      this.#refused({ what: "call", reason: limit, who: user, message: reason.message }),
+      this.refused({ what: "call", reason: limit, who: user, message: reason.message }),
       Effect.fail(error)
     )
   }
 
-  #laneOf({ lane, user }: Work, fiber: AnyFiber): Lane {
-    let lanes = this.#users.get(user)
+  private laneOf({ lane, user }: Work, fiber: AnyFiber): Lane {
+    let lanes = this.lanesByUser.get(user)
     if (lanes === undefined) {
-      if (this.#users.size >= this.#sweepAt) this.#forgetIdleUsers()
-      this.#users.set(user, (lanes = {}))
+      if (this.lanesByUser.size >= this.sweepAt) this.forgetIdleUsers()
+      this.lanesByUser.set(user, (lanes = {}))
     }
     return (lanes[lane] ??= new Lane(policies[lane], this.limits.maxQueueMillis, fiber.getRef(Clock.Clock)))
   }
 
-  #forgetIdleUsers(): void {
-    for (const [user, lanes] of this.#users)
-      if (Object.values(lanes).every(({ bytes }) => bytes === 0)) this.#users.delete(user)
-    this.#sweepAt = Math.max(this.#sweepAt, 2 * this.#users.size)
+  private forgetIdleUsers(): void {
+    for (const [user, lanes] of this.lanesByUser)
+      if (Object.values(lanes).every(({ bytes }) => bytes === 0)) this.lanesByUser.delete(user)
+    this.sweepAt = Math.max(this.sweepAt, 2 * this.lanesByUser.size)
   }
 
   /** Counts a call, or returns why it does not fit. One call always fits, however large it is. */
-  #count(work: Work, lane: Lane, fiber: AnyFiber): StoreError | undefined {
+  private count(work: Work, lane: Lane, fiber: AnyFiber): StoreError | undefined {
     const { maxCalls, maxQueueBytes, maxUserQueueBytes } = this.limits
     const { connection, name } = work
     const bytes = work.bytes + callBytes

@@ -19,49 +19,49 @@ const bytesPerCharacter = 16
 const bytesOf = (result: Result | undefined): number => (result?.bytes ?? 0) + (result?.text?.bytes ?? 0)
 
 export class KeptResult {
-  readonly #account: Account
-  readonly #ownBytes: number
+  private readonly account: Account
+  private readonly ownBytes: number
   /** Of the query, and of its step `authorize`. */
-  readonly #newest = new Map<SharedQuery | undefined, Result | undefined>()
-  #sent: Shared | undefined
+  private readonly newest = new Map<SharedQuery | undefined, Result | undefined>()
+  private sent: Shared | undefined
 
   constructor(account: Account, { payload, tag }: Wanted) {
-    this.#account = account
-    this.#ownBytes = subscriptionBytes + bytesPerCharacter * (payload.length + tag.length)
-    account.add(this.#ownBytes)
+    this.account = account
+    this.ownBytes = subscriptionBytes + bytesPerCharacter * (payload.length + tag.length)
+    account.add(this.ownBytes)
   }
 
   /** Counts the newest result of the query, or returns why the connection may not have it. */
   setNewest(query: SharedQuery): StoreError | undefined {
-    const [before, { result }] = [this.#newest.get(query), query]
-    const { maxLiveBytes } = this.#account.memory.limits
-    if (this.#account.liveBytes + bytesOf(result) - bytesOf(before) > maxLiveBytes) return tooLarge(maxLiveBytes)
-    this.#newest.set(query, result)
-    this.#replace(before, result)
+    const [before, { result }] = [this.newest.get(query), query]
+    const { maxLiveBytes } = this.account.memory.limits
+    if (this.account.liveBytes + bytesOf(result) - bytesOf(before) > maxLiveBytes) return tooLarge(maxLiveBytes)
+    this.newest.set(query, result)
+    this.replace(before, result)
     return undefined
   }
 
   drop(query: SharedQuery | undefined): void {
-    this.#replace(this.#newest.get(query), undefined)
-    this.#newest.delete(query)
+    this.replace(this.newest.get(query), undefined)
+    this.newest.delete(query)
   }
 
-  #replace(before: Result | undefined, after: Result | undefined): void {
-    this.#account.liveBytes += bytesOf(after) - bytesOf(before)
-    this.#account.replace(before, after)
-    this.#account.replace(before?.text, after?.text)
+  private replace(before: Result | undefined, after: Result | undefined): void {
+    this.account.liveBytes += bytesOf(after) - bytesOf(before)
+    this.account.replace(before, after)
+    this.account.replace(before?.text, after?.text)
   }
 
   /** Counts the text that the client has. The next patch needs it, even if a slow client keeps it for long. */
   setSent(text: Shared | undefined): void {
-    this.#account.replace(this.#sent, text)
-    this.#sent = text
+    this.account.replace(this.sent, text)
+    this.sent = text
   }
 
   /** Call it once, after `drop`. */
   release(): void {
     this.setSent(undefined)
-    this.#account.add(-this.#ownBytes)
+    this.account.add(-this.ownBytes)
   }
 }
 

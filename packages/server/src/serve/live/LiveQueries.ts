@@ -97,20 +97,20 @@ interface Served {
 }
 
 export class LiveQueries {
-  readonly #guard: Guards
+  private readonly guard: Guards
   /** The context of the handlers' Layer. It has nothing of any subscriber, and no caller. */
-  readonly #context: Context.Context<never>
-  readonly #served = new Map<string, Served>()
+  private readonly context: Context.Context<never>
+  private readonly served = new Map<string, Served>()
   /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
-  readonly #ofProgress = new Set<ServedQuery>()
-  readonly #subscribers = new Map<string, Subscriber>()
-  readonly #queries = new Map<string, SharedQuery>()
-  readonly #jointRuns = new JointRuns()
+  private readonly ofProgress = new Set<ServedQuery>()
+  private readonly subscribers = new Map<string, Subscriber>()
+  private readonly queries = new Map<string, SharedQuery>()
+  private readonly jointRuns = new JointRuns()
   /** For subscribers whose connections have no account: those over TCP, or over a transport of the application. */
-  readonly #memory: Memory
+  private readonly memory: Memory
   /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
-  readonly #failForCaller = failForCaller("live queries")
-  #opened = 0
+  private readonly failForCaller = failForCaller("live queries")
+  private opened = 0
 
   constructor(
     members: Plan["members"],
@@ -119,16 +119,16 @@ export class LiveQueries {
     hasEndUsers: boolean,
     memory: Memory
   ) {
-    this.#memory = memory
-    this.#guard = guard
-    this.#context = Context.omit(Caller)(context)
+    this.memory = memory
+    this.guard = guard
+    this.context = Context.omit(Caller)(context)
     for (const [tag, { query, signature, store }] of members)
       if (query !== undefined)
-        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
+        this.served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
       const query = new ServedQuery(progressTag(store.key), progressQuery(store), hasEndUsers)
-      this.#served.set(progressTag(store.key), { query, store: store.key })
-      this.#ofProgress.add(query)
+      this.served.set(progressTag(store.key), { query, store: store.key })
+      this.ofProgress.add(query)
     }
   }
 
@@ -136,14 +136,14 @@ export class LiveQueries {
   open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
     const start = Effect.contextWith((context: Context.Context<never>) =>
       Effect.sync(() => {
-        const subscriber = new Subscriber(withSignatures(opening), this.#surroundingsOf(store, call, context))
-        this.#subscribers.set(opening.name, subscriber)
+        const subscriber = new Subscriber(withSignatures(opening), this.surroundingsOf(store, call, context))
+        this.subscribers.set(opening.name, subscriber)
         return subscriber
       })
     )
     const end = (subscriber: Subscriber) =>
       Effect.sync(() => {
-        if (this.#subscribers.get(opening.name) === subscriber) this.#subscribers.delete(opening.name)
+        if (this.subscribers.get(opening.name) === subscriber) this.subscribers.delete(opening.name)
         subscriber.close()
       })
     const pullOf = (subscriber: Subscriber) =>
@@ -160,7 +160,7 @@ export class LiveQueries {
   /** Returns `false` if this server has no such subscriber. */
   change(change: Change): Effect.Effect<boolean> {
     return Effect.map(currentCaller, ({ user }) => {
-      const subscriber = this.#subscriberOf(change.name, user)
+      const subscriber = this.subscriberOf(change.name, user)
       subscriber?.change(withSignatures(change))
       return subscriber !== undefined
     })
@@ -172,53 +172,53 @@ export class LiveQueries {
     if (named === undefined) return write
     return Effect.tap(
       write,
-      Effect.map(currentCaller, ({ user }) => this.#subscriberOf(named.name, user)?.report(named.call))
+      Effect.map(currentCaller, ({ user }) => this.subscriberOf(named.name, user)?.report(named.call))
     )
   }
 
-  #subscriberOf(name: string, user: string | undefined): Subscriber | undefined {
-    const subscriber = this.#subscribers.get(name)
+  private subscriberOf(name: string, user: string | undefined): Subscriber | undefined {
+    const subscriber = this.subscribers.get(name)
     return subscriber?.user === user ? subscriber : undefined
   }
 
-  readonly #withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
-    this.#guard.withPermit(label, query, severalUsersOf(label))
+  private readonly withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
+    this.guard.withPermit(label, query, severalUsersOf(label))
 
   /** Gives a new subscriber what it needs of the server. `own` is the context of the subscriber's connection. */
-  #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
+  private surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
     const caller = callerOf({ context: own })
     const { user } = caller
-    const shares = mayShare(own, this.#context, store)
-    const context = shares ? this.#context : own
+    const shares = mayShare(own, this.context, store)
+    const context = shares ? this.context : own
     // With `audit`, each user has a `Store` of its own. One transaction can run the queries of only one.
     const personal = Context.add(own, store, Context.getUnsafe(context, store))
-    const common = { store, context, withCommonPermit: this.#withCommonPermit }
-    const number = this.#opened++
+    const common = { store, context, withCommonPermit: this.withCommonPermit }
+    const number = this.opened++
     const present = presentOf(Context.getUnsafe(own, store))
-    const withPermit = (label: string) => this.#guard.withPermit(label, call.client, user)
+    const withPermit = (label: string) => this.guard.withPermit(label, call.client, user)
     return {
       user,
       withPermit,
       accountOf: (onEviction) => {
         const ofConnection = Context.get(own, CurrentAccount)
         if (ofConnection !== undefined) return { account: ofConnection, close: () => {} }
-        const account = new Account(this.#memory, "", onEviction)
+        const account = new Account(this.memory, "", onEviction)
         account.assignTo(user, "")
         return { account, close: () => account.close() }
       },
       present,
-      runJointly: (queries) => this.#jointRuns.run(queries, withPermit("live queries")),
+      runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries")),
       checkOf: (served) =>
         caller._tag === "Administrator" ||
-        this.#ofProgress.has(served) ||
+        this.ofProgress.has(served) ||
         isGranted(caller, [{ kind: "function", name: served.name }])
           ? undefined
-          : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.#failForCaller),
+          : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.failForCaller),
       admit: (wanted, follow) => {
-        const served = this.#served.get(wanted.tag)
+        const served = this.served.get(wanted.tag)
         const admitted =
           served?.store === store.key
-            ? this.#admitted(served, wanted, call, follow)
+            ? this.admitted(served, wanted, call, follow)
             : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
         return Effect.runForkWith(own as Context.Context<any>)(admitted)
       },
@@ -226,9 +226,9 @@ export class LiveQueries {
         const isAlone = isPersonal || !shares
         const key = isAlone ? `${number} ${name}` : name
         const query =
-          this.#queries.get(key) ??
+          this.queries.get(key) ??
           new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
-        this.#queries.set(key, query)
+        this.queries.set(key, query)
         query.followers.add(follower)
         query.forgetIfInDoubt()
         return query
@@ -236,7 +236,7 @@ export class LiveQueries {
       leave: (follower, query) => {
         query.followers.delete(follower)
         if (query.followers.size > 0) return
-        this.#queries.delete(query.key)
+        this.queries.delete(query.key)
         query.close()
       }
     }
@@ -246,7 +246,7 @@ export class LiveQueries {
    * Checks the right, the signature and the payload of a query, and then follows it. This counts as a call that waits,
    * and ends only by a failure, such as the loss of the right.
    */
-  #admitted(
+  private admitted(
     { query: served, signature: own }: Served,
     { payload, signature }: Wanted,
     call: Call,
@@ -260,10 +260,10 @@ export class LiveQueries {
         follow(served, body, authorize)
       )
     )
-    // `#failForCaller` would hide the error of a wrong payload, which is only about the caller. So that error passes it
+    // `failForCaller` would hide the error of a wrong payload, which is only about the caller. So that error passes it
     // as a success (`flip`), and becomes a failure again afterwards.
-    const guarded = this.#guard.call(label, this.#ofProgress.has(served) ? undefined : target, (_, __, permit) =>
-      permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
+    const guarded = this.guard.call(label, this.ofProgress.has(served) ? undefined : target, (_, __, permit) =>
+      permit(Effect.flip(followed)).pipe(Effect.catch(this.failForCaller), Effect.flatMap(Effect.fail))
     )
     return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`
   }

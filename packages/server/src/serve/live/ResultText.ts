@@ -69,69 +69,69 @@ export interface Items {
 let made = 0
 
 export class ResultText {
-  readonly #number = made++
+  private readonly number = made++
   /** Texts share the pieces of unchanged items. So a new text needs little memory, and is compared quickly. */
-  readonly #pieces: Array<string>
+  private readonly pieces: Array<string>
   /** Where each piece begins, and then the length of the text. */
-  readonly #starts: Array<number> = [0]
+  private readonly starts: Array<number> = [0]
   /** `Items.values`, if each item is one piece. */
-  readonly #values: ReadonlyArray<unknown>
+  private readonly values: ReadonlyArray<unknown>
   /**
    * By the numbers of earlier texts. Subscribers that have the same earlier text share one patch. No limit counts it,
    * so it is weak.
    */
-  #patches: Map<number, WeakRef<Patch>> | undefined
+  private patches: Map<number, WeakRef<Patch>> | undefined
 
   constructor(mark: string, json: unknown, items?: Items) {
-    const pieces = (this.#pieces = [mark])
+    const pieces = (this.pieces = [mark])
     split(json, pieces, items?.texts)
-    this.#values = items !== undefined && pieces.length === pieceOfItem(items.values.length) ? items.values : []
+    this.values = items !== undefined && pieces.length === pieceOfItem(items.values.length) ? items.values : []
     let length = 0
-    for (const piece of pieces) this.#starts.push((length += piece.length))
+    for (const piece of pieces) this.starts.push((length += piece.length))
   }
 
   get mark(): string {
-    return this.#pieces[0]!
+    return this.pieces[0]!
   }
 
   get length(): number {
-    return this.#starts.at(-1)!
+    return this.starts.at(-1)!
   }
 
   /** Its memory at most, in bytes. */
   get bytes(): number {
-    return 2 * this.length + pieceBytes * this.#pieces.length
+    return 2 * this.length + pieceBytes * this.pieces.length
   }
 
   /** Costs O(n) each time. */
   get text(): string {
-    return this.#pieces.join("")
+    return this.pieces.join("")
   }
 
   equals(other: ResultText | undefined): boolean {
     if (other === undefined || other.length !== this.length) return false
-    return other === this || this.#pieces.every((piece, i) => piece === other.#pieces[i])
+    return other === this || this.pieces.every((piece, i) => piece === other.pieces[i])
   }
 
   /** Returns the text of each object that is an item of this result, too. */
   textsOf(values: ReadonlyArray<unknown>): Items["texts"] {
-    const own = this.#values
+    const own = this.values
     const find = finderOf(own)
     let next = 0
     return values.map((value) => {
       const index = value === undefined ? -1 : own[next] === value ? next : find(value)
       if (index < 0) return undefined
       next = index + 1
-      return this.#pieces[pieceOfItem(index)]
+      return this.pieces[pieceOfItem(index)]
     })
   }
 
   /** Returns the patch that makes this text of an earlier one. It costs O(n) for n characters, once for each pair. */
   patchFrom(earlier: ResultText | undefined): Patch {
     if (earlier === undefined) return [this.text]
-    let patch = this.#patches?.get(earlier.#number)?.deref()
+    let patch = this.patches?.get(earlier.number)?.deref()
     if (patch === undefined)
-      (this.#patches ??= new Map()).set(earlier.#number, new WeakRef((patch = this.#compare(earlier))))
+      (this.patches ??= new Map()).set(earlier.number, new WeakRef((patch = this.compare(earlier))))
     return patch
   }
 
@@ -140,8 +140,8 @@ export class ResultText {
    * searched for, but copied only if the earlier text has it just once. Otherwise a list of a few different values,
    * such as the states of seats, would fall into many short copies.
    */
-  #compare(earlier: ResultText): Patch {
-    const [pieces, old] = [this.#pieces, earlier.#pieces]
+  private compare(earlier: ResultText): Patch {
+    const [pieces, old] = [this.pieces, earlier.pieces]
     const growth = pieces.length - old.length
     let tail = pieces.length
     while (tail > 0 && pieces[tail - 1] === old[tail - 1 - growth]) tail--
@@ -154,7 +154,7 @@ export class ResultText {
       if (found < 0) builder.add(piece)
       else {
         shift = found - i
-        builder.copy(piece, earlier.#starts[found]!)
+        builder.copy(piece, earlier.starts[found]!)
       }
     }
     return builder.end()
@@ -166,41 +166,41 @@ const pieceOfItem = (index: number): number => 2 + 2 * index
 
 /** Joins neighbouring copies, and neighbouring strings. */
 class PatchBuilder {
-  readonly #patch: Array<number | string> = []
-  #added = ""
+  private readonly patch: Array<number | string> = []
+  private added = ""
   /** The text of the present copy, while that is short. */
-  #copied = ""
-  #start = 0
-  #end = 0
+  private copied = ""
+  private start = 0
+  private lastEnd = 0
 
   add(piece: string): void {
-    this.#endCopy()
-    this.#added += piece
+    this.endCopy()
+    this.added += piece
   }
 
   /** `start`: where the earlier text has the piece. */
   copy(piece: string, start: number): void {
-    if (start !== this.#end) {
-      this.#endCopy()
-      this.#start = start
+    if (start !== this.lastEnd) {
+      this.endCopy()
+      this.start = start
     }
-    this.#end = start + piece.length
-    if (this.#end - this.#start < minCopyLength) this.#copied += piece
+    this.lastEnd = start + piece.length
+    if (this.lastEnd - this.start < minCopyLength) this.copied += piece
   }
 
   end(): Patch {
-    this.#endCopy()
-    return this.#added === "" ? this.#patch : [...this.#patch, this.#added]
+    this.endCopy()
+    return this.added === "" ? this.patch : [...this.patch, this.added]
   }
 
-  #endCopy(): void {
-    if (this.#end - this.#start < minCopyLength) this.#added += this.#copied
+  private endCopy(): void {
+    if (this.lastEnd - this.start < minCopyLength) this.added += this.copied
     else {
-      if (this.#added !== "") this.#patch.push(this.#added)
-      this.#patch.push(this.#start, this.#end)
-      this.#added = ""
+      if (this.added !== "") this.patch.push(this.added)
+      this.patch.push(this.start, this.lastEnd)
+      this.added = ""
     }
-    this.#copied = ""
-    this.#start = this.#end
+    this.copied = ""
+    this.start = this.lastEnd
   }
 }

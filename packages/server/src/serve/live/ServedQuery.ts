@@ -45,19 +45,19 @@ export class ServedQuery {
   readonly lifetimeMillis: number | undefined
   /** The step `authorize`, as a query of its own. Any value admits the subscriber, and an error replaces the result. */
   readonly authorization: ServedQuery | undefined
-  readonly #query: QueryBody<unknown, unknown, unknown>
-  readonly #decode: (json: string) => Effect.Effect<unknown, StoreError>
-  readonly #valueText: Encoder
-  readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
+  private readonly query: QueryBody<unknown, unknown, unknown>
+  private readonly decode: (json: string) => Effect.Effect<unknown, StoreError>
+  private readonly valueText: Encoder
+  private readonly errorText: (error: unknown) => Effect.Effect<ResultText>
 
   /** `hasEndUsers`: any result may be shared with one of them. */
   constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
     this.label = `${tag}.live`
     this.name = query.name
     this.lifetimeMillis = query.lifetimeMillis
-    this.#query = query
+    this.query = query
     const decode = Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(query.payload, true)))
-    this.#decode = (json) =>
+    this.decode = (json) =>
       Effect.matchEffect(decode(json), {
         onFailure: (error) => protocolError(this.label, error),
         onSuccess: (input) => refusalOf(this.name, input) ?? Effect.succeed(input)
@@ -65,10 +65,10 @@ export class ServedQuery {
     this.authorization =
       query.authorize &&
       new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, hasEndUsers)
-    this.#valueText = encoderOf("result", valueMark, query.success)
+    this.valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))
     const shown = redactErrors(this.label)
-    this.#errorText = (error) =>
+    this.errorText = (error) =>
       hasEndUsers ? Effect.flatMap(shown(error), errorText) : errorText(closedAsUnavailable(error))
   }
 
@@ -79,9 +79,9 @@ export class ServedQuery {
   bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
     // The Schema may have put the caller into the input. The body then asks for the caller, too, so nobody shares it.
     let isPersonal = false
-    const decoded = noticingIdentity(this.#decode(payload), () => (isPersonal = true))
+    const decoded = noticingIdentity(this.decode(payload), () => (isPersonal = true))
     return Effect.map(decoded, (input) => {
-      const body = this.#query.body(input)
+      const body = this.query.body(input)
       const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(visibleCaller, body) : body, this.name))
       return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
         const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
@@ -99,10 +99,10 @@ export class ServedQuery {
     const encoded: Effect.Effect<ResultText | undefined> = Exit.isSuccess(outcome)
       ? Option.match(outcome.value, {
           onNone: () => Effect.undefined,
-          onSome: (value) => this.#valueText(value, earlier)
+          onSome: (value) => this.valueText(value, earlier)
         })
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
-        ? this.#errorText(Cause.squash(outcome.cause))
+        ? this.errorText(Cause.squash(outcome.cause))
         : Effect.die(Cause.squash(outcome.cause))
     const count = (cause: Cause.Cause<unknown>) => countFailure(store, this.name, cause)
     const counted = Exit.isFailure(outcome)

@@ -109,17 +109,17 @@ export class SharedQuery {
   /** Whether a shared run has asked for the identity. It then has no results, and each subscriber must run it alone. */
   readsIdentity = false
   /** What the body and the encoding see beside the context of the transaction. */
-  readonly #identity: Context.Context<never>
+  private readonly identity: Context.Context<never>
   /** Runs the query, and then waits until its result is outdated. */
-  #fiber: Fiber.Fiber<unknown, unknown> | undefined
+  private fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
-  #inTime: Latch.Latch | undefined
+  private inTime: Latch.Latch | undefined
   /** Only during a run that waits. Makes it late, and then starts it again. */
-  #timer: Fiber.Fiber<unknown> | undefined
+  private timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
-  #endedMillis = 0
+  private endedMillis = 0
   /** How long the last run took, without the wait for a permit. */
-  #tookMillis = 0
+  private tookMillis = 0
 
   constructor(key: string, served: ServedQuery, body: SharedQuery["body"], setting: Setting) {
     this.key = key
@@ -131,18 +131,18 @@ export class SharedQuery {
       this.readsIdentity = true
       return Effect.die("A shared query has no identity")
     })
-    this.#identity = setting.personal ?? withoutIdentity(abort)
-    this.body = Effect.provideContext(body, this.#identity)
+    this.identity = setting.personal ?? withoutIdentity(abort)
+    this.body = Effect.provideContext(body, this.identity)
   }
 
   /** Whether a run has taken too long. Subscribers go on without it, and are woken when it ends. */
   get isLate(): boolean {
-    return this.#inTime?.isOpen() === true
+    return this.inTime?.isOpen() === true
   }
 
   /** Whether the last run would have been late even without a wait for a permit. */
   get isSlow(): boolean {
-    return this.#tookMillis > maxHoldMillis
+    return this.tookMillis > maxHoldMillis
   }
 
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
@@ -150,9 +150,9 @@ export class SharedQuery {
     if (this.followers.size === 0) return undefined
     // An entry that the run has read may have expired, such as a membership that `authorize` checks. A commit may ask
     // for the result before the timer of that expiry has fired, so check here, too.
-    if (this.result?.hasExpired() === true) this.#outdate(this.result)
-    if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
-    return this.isLate ? undefined : this.#inTime?.await
+    if (this.result?.hasExpired() === true) this.outdate(this.result)
+    if (this.inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.start()
+    return this.isLate ? undefined : this.inTime?.await
   }
 
   /**
@@ -165,7 +165,7 @@ export class SharedQuery {
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
     const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewSubscriberMillis : defaultLifetimeMillis)
-    if (result.text?.mark === errorMark || this.#nowMillis() - this.#endedMillis > maxAge) this.#outdate(result)
+    if (result.text?.mark === errorMark || this.nowMillis() - this.endedMillis > maxAge) this.outdate(result)
   }
 
   /**
@@ -174,13 +174,13 @@ export class SharedQuery {
    * version, so `from` may rise beyond `version`.
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
-    if (result.hasExpired(millis)) return void this.#outdate(result)
+    if (result.hasExpired(millis)) return void this.outdate(result)
     if (result.until >= version) return undefined
     const { run } = result
     if (run === undefined || result.asked !== undefined) return result.asked?.await
     const hasChanged = () => {
       result.run = undefined
-      this.#outdate(result)
+      this.outdate(result)
     }
     const holds = isUntouched(run, result.until, version)
     if (holds !== undefined) return void (holds ? (result.until = version) : hasChanged())
@@ -194,7 +194,7 @@ export class SharedQuery {
       return undefined
     }
     const asked = (result.asked = Latch.makeUnsafe())
-    this.#fork(answer).addObserver((exit) => {
+    this.fork(answer).addObserver((exit) => {
       result.asked = undefined
       learn(exit)
       asked.openUnsafe()
@@ -205,38 +205,38 @@ export class SharedQuery {
   textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
     return this.readsIdentity
       ? Effect.undefined
-      : Effect.provideContext(this.served.textOf(outcome, this.result?.text, this.setting.store), this.#identity)
+      : Effect.provideContext(this.served.textOf(outcome, this.result?.text, this.setting.store), this.identity)
   }
 
   /** Called when the last subscriber has left. */
   close(): void {
     // A subscriber may still wait for thousands of other queries, and hold this one meanwhile.
     this.result = undefined
-    this.#fiber?.interruptUnsafe()
-    this.#timer?.interruptUnsafe()
-    this.#inTime?.openUnsafe()
+    this.fiber?.interruptUnsafe()
+    this.timer?.interruptUnsafe()
+    this.inTime?.openUnsafe()
   }
 
-  #fork<A, E>(effect: Effect.Effect<A, E, any>): Fiber.Fiber<A, E> {
+  private fork<A, E>(effect: Effect.Effect<A, E, any>): Fiber.Fiber<A, E> {
     return Effect.runForkWith(this.setting.context as Context.Context<any>)(effect)
   }
 
-  #nowMillis(): number {
+  private nowMillis(): number {
     return monotonicMillis(Context.get(this.setting.context, Clock.Clock))
   }
 
-  #outdate(result: Result): void {
+  private outdate(result: Result): void {
     if (result.isOutdated) return
     result.isOutdated = true
-    if (result === this.result) this.#wakeAll()
+    if (result === this.result) this.wakeAll()
   }
 
-  #wakeAll(): void {
+  private wakeAll(): void {
     for (const follower of this.followers) follower.wake()
   }
 
   /** Chooses the lane of a run: that of the followers' user if they all have the same, or else a common one. */
-  #permit(): WithPermit {
+  private permit(): WithPermit {
     const { label } = this.served
     let first: Follower | undefined
     for (const follower of this.followers) {
@@ -246,21 +246,21 @@ export class SharedQuery {
   }
 
   /** Starts a run, keeps its result, and waits until that is outdated. If the run hangs, a timer starts it again. */
-  #start(restartMillis = Math.max(firstRestartMillis, 2 * this.#tookMillis)): void {
-    this.#fiber?.interruptUnsafe()
-    const inTime = (this.#inTime ??= Latch.makeUnsafe())
-    let beganMillis = this.#nowMillis()
+  private start(restartMillis = Math.max(firstRestartMillis, 2 * this.tookMillis)): void {
+    this.fiber?.interruptUnsafe()
+    const inTime = (this.inTime ??= Latch.makeUnsafe())
+    let beganMillis = this.nowMillis()
     const timed = Effect.suspend(() => {
-      beganMillis = this.#nowMillis()
+      beganMillis = this.nowMillis()
       return runQuery(this.body, this.setting.store, { label: this.served.name })
     })
-    const once = Effect.suspend(() => this.#permit()(timed))
+    const once = Effect.suspend(() => this.permit()(timed))
     const retried = despiteOutages(this.setting.store, once, isOutage)
     const ended = Effect.flatMap(Effect.exit(retried), (exit) => {
       const run = Exit.isSuccess(exit) ? exit.value : undefined
       const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)
       return Effect.flatMap(this.textOf(outcome), (text) => {
-        this.#timer?.interruptUnsafe()
+        this.timer?.interruptUnsafe()
         // The subscribers of an equal text keep sharing their patches.
         const earlier = this.result?.text
         const result = new Result(
@@ -270,35 +270,35 @@ export class SharedQuery {
           run
         )
         this.result = this.readsIdentity ? undefined : result
-        this.#endedMillis = this.#nowMillis()
-        this.#tookMillis = this.#endedMillis - beganMillis
-        this.#inTime = undefined
+        this.endedMillis = this.nowMillis()
+        this.tookMillis = this.endedMillis - beganMillis
+        this.inTime = undefined
         for (const follower of this.followers) follower.keep(this)
-        if (!inTime.openUnsafe()) this.#wakeAll()
+        if (!inTime.openUnsafe()) this.wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
         // If the wait fails, the next run shows whether that lasts.
         const changed = Effect.catch(untilOutdated(run), () => Effect.sleep(maxHoldMillis))
-        return Effect.map(changed, () => this.#outdate(result))
+        return Effect.map(changed, () => this.outdate(result))
       })
     })
     // A run in memory ends before the fork returns, and its subscribers may have begun the next one by then.
-    const fiber = this.#fork(
+    const fiber = this.fork(
       Effect.withFiber((own) => {
-        this.#fiber = own
+        this.fiber = own
         return ended
       })
     )
-    if (this.#inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
+    if (this.inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
     // A request to another service may never get a response. No commit and no new subscriber would end that run.
-    const warn = Effect.suspend(() => this.#warnOfRestart(restartMillis))
-    const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.#start(2 * restartMillis))
-    this.#timer = this.#fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
+    const warn = Effect.suspend(() => this.warnOfRestart(restartMillis))
+    const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.start(2 * restartMillis))
+    this.timer = this.fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
   }
 
-  #warnOfRestart(lateMillis: number): Effect.Effect<void> {
+  private warnOfRestart(lateMillis: number): Effect.Effect<void> {
     const { served } = this
-    if (this.#nowMillis() < (quietUntilMillis.get(served) ?? -Infinity)) return Effect.void
-    quietUntilMillis.set(served, this.#nowMillis() + warningPauseMillis)
+    if (this.nowMillis() < (quietUntilMillis.get(served) ?? -Infinity)) return Effect.void
+    quietUntilMillis.set(served, this.nowMillis() + warningPauseMillis)
     return Effect.logWarning(
       `The live query "${served.name}" has had no result for ${lateMillis} ms, and starts again. Its subscribers get no update meanwhile. If the store is up, give what its authorize and run wait for an Effect.timeout`
     )

@@ -79,7 +79,7 @@ class Subscription implements Follower {
   join: ((way: Way) => void) | undefined
   way: Way = "shared"
   /** The version of the last result of `query`, if that was older than the result of `authorization`. */
-  #missedVersion: number | undefined
+  private missedVersion: number | undefined
   refusal: StoreError | undefined
   /** What the client has, and whether it takes that for the result at the version of its last frame. */
   text: ResultText | undefined
@@ -127,7 +127,7 @@ class Subscription implements Follower {
   }
 
   /** The result of a late run may be from before the subscriber was admitted. */
-  #isTooOld({ results }: Agreement): boolean {
+  private isTooOld({ results }: Agreement): boolean {
     if (this.way === "withAuthorize") return false
     return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
   }
@@ -144,9 +144,9 @@ class Subscription implements Follower {
     if (query.readsIdentity) return "personal"
     const result = agreement.results.get(query)
     if (result === undefined || this.way === "withAuthorize" || !this.isAuthorized(agreement)) return undefined
-    const before = this.#missedVersion
-    this.#missedVersion = query.isSlow && this.#isTooOld(agreement) ? result.until : undefined
-    return (this.#missedVersion ?? -1) > (before ?? Number.POSITIVE_INFINITY) ? "withAuthorize" : undefined
+    const before = this.missedVersion
+    this.missedVersion = query.isSlow && this.isTooOld(agreement) ? result.until : undefined
+    return (this.missedVersion ?? -1) > (before ?? Number.POSITIVE_INFINITY) ? "withAuthorize" : undefined
   }
 
   /** Whether the result of a run with `authorize` is outdated. The next run is shared again. */
@@ -159,7 +159,7 @@ class Subscription implements Follower {
     const { authorization, query } = this
     if (authorization === undefined) return query
     if (!this.isAuthorized(agreement)) return authorization
-    return this.#isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
+    return this.isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
   }
 
   updateBy(agreement: Agreement): Update | undefined {
@@ -180,135 +180,135 @@ class Subscription implements Follower {
 const reportBytes = 32
 
 export class Subscriber {
-  readonly #around: Surroundings
-  readonly #subscriptions = new Map<number, Subscription>()
+  private readonly around: Surroundings
+  private readonly subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
-  readonly #isDue = Latch.makeUnsafe(true)
-  #version = -1
-  readonly #clientVersion: number
+  private readonly isDue = Latch.makeUnsafe(true)
+  private version = -1
+  private readonly clientVersion: number
   /** Whether the next frame must be at the store's present version. A shared result may not have heard of a commit yet. */
-  #needsPresent = false
-  #isAfterOthers = false
+  private needsPresent = false
+  private isAfterOthers = false
   /** The writes of the client that the next frame reports. */
-  readonly #answered: Array<number> = []
-  #failure: StoreError | undefined
-  readonly #name: string
-  readonly #memory: ReturnType<Surroundings["accountOf"]>
-  /** How many calls of `#answered` count in the account of the connection's memory. */
-  #backlog = 0
+  private readonly answered: Array<number> = []
+  private failure: StoreError | undefined
+  private readonly name: string
+  private readonly memory: ReturnType<Surroundings["accountOf"]>
+  /** How many calls of `answered` count in the account of the connection's memory. */
+  private backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
-    this.#around = around
-    this.#name = opening.name
+    this.around = around
+    this.name = opening.name
     // The server may close the account for its memory in the middle of a frame, so end the stream only after that step.
-    this.#memory = around.accountOf(() => queueMicrotask(() => this.#end(evicted(this.#memory.account))))
-    this.#clientVersion = opening.minVersion
+    this.memory = around.accountOf(() => queueMicrotask(() => this.end(evicted(this.memory.account))))
+    this.clientVersion = opening.minVersion
     this.change({ ...opening, removed: [] })
   }
 
   get user(): string | undefined {
-    return this.#around.user
+    return this.around.user
   }
 
-  readonly #wake = (): void => void this.#isDue.openUnsafe()
+  private readonly wake = (): void => void this.isDue.openUnsafe()
 
   /** Reports a write of the client in a frame that has its change. */
   report(call: number): void {
-    this.#answered.push(call)
-    this.#catchUp()
+    this.answered.push(call)
+    this.catchUp()
   }
 
-  #catchUp(): void {
-    this.#needsPresent = true
-    this.#countBacklog()
-    this.#wake()
+  private catchUp(): void {
+    this.needsPresent = true
+    this.countBacklog()
+    this.wake()
   }
 
-  #countBacklog(): void {
-    if (this.#failure !== undefined) this.#answered.length = 0
-    this.#memory.account.add(reportBytes * (this.#answered.length - this.#backlog))
-    this.#backlog = this.#answered.length
+  private countBacklog(): void {
+    if (this.failure !== undefined) this.answered.length = 0
+    this.memory.account.add(reportBytes * (this.answered.length - this.backlog))
+    this.backlog = this.answered.length
   }
 
-  #end(failure: StoreError): void {
-    this.#failure ??= failure
+  private end(failure: StoreError): void {
+    this.failure ??= failure
     this.close()
-    this.#wake()
+    this.wake()
   }
 
   /** Idempotent. */
   change({ added, answered, removed }: Omit<Change, "name">): void {
-    for (const id of removed) this.#remove(id)
-    if (this.#subscriptions.size + added.length > maxLiveQueries) this.#end(tooManyQueries())
-    if (this.#failure !== undefined) return
+    for (const id of removed) this.remove(id)
+    if (this.subscriptions.size + added.length > maxLiveQueries) this.end(tooManyQueries())
+    if (this.failure !== undefined) return
     // One frame must answer the whole change, and a frame can begin as soon as anything wakes this subscriber.
-    const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
-    this.#answered.push(...answered)
-    this.#isAfterOthers ||= answered.length > 0
-    this.#needsPresent ||= added.length + answered.length > 0
+    const news = added.flatMap((wanted) => (this.subscriptions.has(wanted.id) ? [] : [this.add(wanted)]))
+    this.answered.push(...answered)
+    this.isAfterOthers ||= answered.length > 0
+    this.needsPresent ||= added.length + answered.length > 0
     for (const { start } of news.slice(0, startsPerIteration)) start?.()
-    if (this.#needsPresent) this.#catchUp()
+    if (this.needsPresent) this.catchUp()
   }
 
   close(): void {
-    this.#failure ??= unavailable("The stream of live queries has ended")
-    for (const id of this.#subscriptions.keys()) this.#remove(id)
-    this.#countBacklog()
-    this.#memory.close()
+    this.failure ??= unavailable("The stream of live queries has ended")
+    for (const id of this.subscriptions.keys()) this.remove(id)
+    this.countBacklog()
+    this.memory.close()
   }
 
-  #remove(id: number): void {
-    const subscription = this.#subscriptions.get(id)
+  private remove(id: number): void {
+    const subscription = this.subscriptions.get(id)
     if (subscription === undefined) return
-    this.#subscriptions.delete(id)
-    this.#leave(subscription)
+    this.subscriptions.delete(id)
+    this.leave(subscription)
     subscription.kept.release()
     subscription.fiber?.interruptUnsafe()
     subscription.admitted.openUnsafe()
   }
 
-  #leave(subscription: Subscription): void {
+  private leave(subscription: Subscription): void {
     const { authorization } = subscription
     subscription.authorization = undefined
     subscription.kept.drop(authorization)
-    this.#leaveQuery(subscription)
-    if (authorization !== undefined) this.#around.leave(subscription, authorization)
+    this.leaveQuery(subscription)
+    if (authorization !== undefined) this.around.leave(subscription, authorization)
   }
 
-  #leaveQuery(subscription: Subscription): void {
+  private leaveQuery(subscription: Subscription): void {
     const { query } = subscription
     subscription.query = undefined
     subscription.kept.drop(query)
-    if (query !== undefined) this.#around.leave(subscription, query)
+    if (query !== undefined) this.around.leave(subscription, query)
   }
 
   /** Adds a subscription. It does nothing until its `start` is called. */
-  #add(wanted: Wanted): Subscription {
-    const { account } = this.#memory
+  private add(wanted: Wanted): Subscription {
+    const { account } = this.memory
     const kept = new KeptResult(account, wanted)
     const keep = (query: SharedQuery) => {
       const refusal = kept.setNewest(query)
-      if (refusal !== undefined) this.#refuse(subscription, refusal)
+      if (refusal !== undefined) this.refuse(subscription, refusal)
     }
-    const subscription = new Subscription(wanted.id, this.#around, this.#wake, kept, keep)
+    const subscription = new Subscription(wanted.id, this.around, this.wake, kept, keep)
     subscription.isProgress = isProgressTag(wanted.tag)
-    if (wanted.has !== undefined) subscription.isKnown = ({ text }) => textHash(this.#name, text) === wanted.has
-    this.#subscriptions.set(wanted.id, subscription)
-    const isWanted = () => this.#subscriptions.get(wanted.id) === subscription
+    if (wanted.has !== undefined) subscription.isKnown = ({ text }) => textHash(this.name, text) === wanted.has
+    this.subscriptions.set(wanted.id, subscription)
+    const isWanted = () => this.subscriptions.get(wanted.id) === subscription
     const follow = (served: ServedQuery, body: Body, authorize: Body | undefined) => {
       const key = JSON.stringify([wanted.tag, wanted.payload])
       if (!isWanted()) return Effect.never
       subscription.join = (way) => {
         const run = way === "withAuthorize" ? ifAuthorized(authorize!, body) : body
-        this.#leaveQuery(subscription)
+        this.leaveQuery(subscription)
         subscription.way = way
         if (isWanted())
-          subscription.query = this.#around.join(subscription, `${way} ${key}`, served, run, way !== "shared")
+          subscription.query = this.around.join(subscription, `${way} ${key}`, served, run, way !== "shared")
         if (subscription.query !== undefined) keep(subscription.query)
       }
       if (authorize === undefined) subscription.join("shared")
       else
-        subscription.authorization = this.#around.join(
+        subscription.authorization = this.around.join(
           subscription,
           `authorize ${key}`,
           served.authorization!,
@@ -320,11 +320,11 @@ export class Subscriber {
     subscription.start = () => {
       subscription.start = undefined
       if (!isWanted() || account.isClosed) return
-      subscription.fiber = this.#around.admit(wanted, follow)
+      subscription.fiber = this.around.admit(wanted, follow)
       subscription.fiber.addObserver((exit) => {
         if (!isWanted()) return
         const error = Option.getOrUndefined(Exit.findErrorOption(exit)) as StoreError | undefined // see `admit`
-        this.#refuse(subscription, error ?? unavailable("The server has interrupted a live query"))
+        this.refuse(subscription, error ?? unavailable("The server has interrupted a live query"))
       })
     }
     return subscription
@@ -334,21 +334,21 @@ export class Subscriber {
    * Ends one subscription with an error, which the next frame brings. An outage ends the whole stream instead, so that
    * the client tries again, perhaps at another server.
    */
-  #refuse(subscription: Subscription, error: StoreError): void {
-    if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.#end(error)
-    if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
+  private refuse(subscription: Subscription, error: StoreError): void {
+    if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.end(error)
+    if (subscription.refusal !== undefined || this.subscriptions.get(subscription.id) !== subscription) return
     subscription.refusal = error
-    this.#leave(subscription)
+    this.leave(subscription)
     subscription.admitted.openUnsafe()
-    this.#wake()
+    this.wake()
   }
 
   /** Waits for frames, and returns the first one that `push` does not take. */
   next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
     return Effect.gen({ self: this }, function* () {
       while (true) {
-        yield* this.#isDue.await
-        const frame = yield* this.#frame()
+        yield* this.isDue.await
+        const frame = yield* this.frame()
         if (frame[1].length + frame[2].length > 0 && !push(frame)) return frame
       }
     })
@@ -358,57 +358,60 @@ export class Subscriber {
    * Makes the next frame: admits new queries, finds a version for all results, checks the rights once more, and returns
    * what has changed for the client.
    */
-  *#frame(): Effect.fn.Return<Frame, StoreError> {
+  private *frame(): Effect.fn.Return<Frame, StoreError> {
     let calls: ReadonlyArray<number> = []
     while (true) {
-      this.#isDue.closeUnsafe()
-      calls = calls.concat(this.#answered.splice(0))
-      const subscriptions = [...this.#subscriptions.values()]
-      if (this.#needsPresent) yield* this.#readPresent()
+      this.isDue.closeUnsafe()
+      calls = calls.concat(this.answered.splice(0))
+      const subscriptions = [...this.subscriptions.values()]
+      if (this.needsPresent) yield* this.readPresent()
       if (subscriptions.some(({ start }) => start !== undefined)) yield* startInPortions(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
-      const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
-      this.#version = agreement.version
-      if (agreement.isOutdated) this.#wake()
+      const agreement = yield* agree(queriesOf(subscriptions), this.version, this.around.runJointly)
+      this.version = agreement.version
+      if (agreement.isOutdated) this.wake()
       if (joinAsNeeded(subscriptions, agreement)) continue
-      for (const check of this.#checksOf(subscriptions, agreement)) yield* check
-      if (this.#failure !== undefined) return yield* this.#failure
+      for (const check of this.checksOf(subscriptions, agreement)) yield* check
+      if (this.failure !== undefined) return yield* this.failure
       withholdOlderResults(subscriptions, agreement, calls.length > 0)
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
         const { authorization, id, refusal } = subscription
-        if (authorization !== undefined && !subscription.isAuthorized(agreement)) this.#leaveQuery(subscription)
-        if (refusal !== undefined) this.#remove(id)
+        if (authorization !== undefined && !subscription.isAuthorized(agreement)) this.leaveQuery(subscription)
+        if (refusal !== undefined) this.remove(id)
         const update =
           refusal === undefined ? subscription.updateBy(agreement) : [id, 1, (yield* failureText(refusal)).text]
         if (update !== undefined) updates.push(update)
         if (subscription.mayShareAgain(agreement)) {
           subscription.join!("shared")
-          this.#wake()
+          this.wake()
         }
       }
-      this.#countBacklog()
+      this.countBacklog()
       return [agreement.version, updates, calls]
     }
   }
 
-  #readPresent(): Effect.Effect<void, StoreError> {
-    const present = this.#around.present(this.#clientVersion, this.#isAfterOthers)
-    this.#needsPresent = this.#isAfterOthers = false
-    return Effect.map(present, (version) => void (this.#version = Math.max(this.#version, version)))
+  private readPresent(): Effect.Effect<void, StoreError> {
+    const present = this.around.present(this.clientVersion, this.isAfterOthers)
+    this.needsPresent = this.isAfterOthers = false
+    return Effect.map(present, (version) => void (this.version = Math.max(this.version, version)))
   }
 
   /** The user may have lost a right with the commit that has changed a result. So the check follows the run. */
-  #checksOf(subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): ReadonlyArray<Effect.Effect<void>> {
+  private checksOf(
+    subscriptions: ReadonlyArray<Subscription>,
+    agreement: Agreement
+  ): ReadonlyArray<Effect.Effect<void>> {
     const checks: Array<Effect.Effect<void>> = []
     for (const subscription of subscriptions) {
       const query = subscription.sourceIn(agreement)
       const check =
         query && agreement.results.get(query)?.text !== subscription.text
-          ? this.#around.checkOf(query.served)
+          ? this.around.checkOf(query.served)
           : undefined
       if (check !== undefined)
-        checks.push(Effect.catch(check, (error) => Effect.sync(() => this.#refuse(subscription, error))))
+        checks.push(Effect.catch(check, (error) => Effect.sync(() => this.refuse(subscription, error))))
     }
     return checks.length > 1 ? [Effect.all(checks, { concurrency: "unbounded", discard: true })] : checks
   }

@@ -29,12 +29,12 @@ type Results = ReadonlyArray<Result>
 
 /** The transactions that run several queries at the moment. Subscribers with the same busy queries share one. */
 export class JointRuns {
-  readonly #running = new Map<string, Fiber.Fiber<Results | undefined>>()
+  private readonly running = new Map<string, Fiber.Fiber<Results | undefined>>()
 
   /** Returns a result for each of the sorted queries, or `undefined` if that takes too long or the store fails. */
   run(queries: ReadonlyArray<SharedQuery>, withPermit: WithPermit): Effect.Effect<Results | undefined> {
     const key = JSON.stringify(queries.map((query) => query.key))
-    const known = this.#running.get(key)
+    const known = this.running.get(key)
     if (known !== undefined) return Fiber.join(known)
     const { context, store } = queries[0]!.setting
     const bodies = Effect.forEach(queries, ({ body }) => body, { concurrency: "unbounded" })
@@ -47,8 +47,8 @@ export class JointRuns {
     )
     const limited = Effect.catchCause(Effect.timeout(results, maxHoldMillis), () => Effect.undefined)
     const fiber = Effect.runForkWith(context as Context.Context<any>)(limited)
-    this.#running.set(key, fiber)
-    fiber.addObserver(() => this.#running.delete(key))
+    this.running.set(key, fiber)
+    fiber.addObserver(() => this.running.delete(key))
     return Fiber.join(fiber)
   }
 }

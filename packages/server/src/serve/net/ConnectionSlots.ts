@@ -8,23 +8,23 @@ import type { Identity } from "../../auth/Authenticator.ts"
 import { nobody } from "../../auth/needs.ts"
 
 export class ConnectionSlots<Connection> {
-  readonly #max: number
+  private readonly max: number
   /** The oldest first. No user has none. */
-  readonly #byUser = new Map<Identity, Set<Connection>>()
+  private readonly byUser = new Map<Identity, Set<Connection>>()
   /**
    * The users with each number of connections, without the administrator. The clients that a full server refuses try
    * again and again, so it must not look at all users for each of them.
    */
-  readonly #byCount = new Map<number, Set<string>>()
-  /** The highest key of `#byCount`, or 0. */
-  #most = 0
+  private readonly byCount = new Map<number, Set<string>>()
+  /** The highest key of `byCount`, or 0. */
+  private most = 0
   /** The connections of nobody, with their addresses in the place of users. */
-  #visitors: ConnectionSlots<Connection> | undefined
-  readonly #addresses = new Map<Connection, string>()
+  private visitors: ConnectionSlots<Connection> | undefined
+  private readonly addresses = new Map<Connection, string>()
   size = 0
 
   constructor(max: number) {
-    this.#max = max
+    this.max = max
   }
 
   /** Adds a connection. Returns `"full"` if it gets no slot, or the connection that the caller must close for it. */
@@ -33,55 +33,55 @@ export class ConnectionSlots<Connection> {
     connection: Connection,
     address = ""
   ): "full" | { user: string; connection: Connection } | undefined {
-    const own = this.#byUser.get(user) ?? new Set<Connection>()
-    const isFull = this.size >= this.#max
-    const evicted = isFull ? this.#evictedFor(user, address) : undefined
+    const own = this.byUser.get(user) ?? new Set<Connection>()
+    const isFull = this.size >= this.max
+    const evicted = isFull ? this.evictedFor(user, address) : undefined
     if (isFull && evicted === undefined) return "full"
     if (evicted !== undefined) this.remove(evicted.user, evicted.connection)
-    this.#byUser.set(user, own.add(connection))
-    this.#recount(user, own.size - 1, own.size)
+    this.byUser.set(user, own.add(connection))
+    this.recount(user, own.size - 1, own.size)
     if (user !== nobody) return evicted
-    this.#visitors ??= new ConnectionSlots(Number.POSITIVE_INFINITY)
-    this.#visitors.add(keyOf(address), connection)
-    this.#addresses.set(connection, address)
+    this.visitors ??= new ConnectionSlots(Number.POSITIVE_INFINITY)
+    this.visitors.add(keyOf(address), connection)
+    this.addresses.set(connection, address)
     return evicted
   }
 
   /** Idempotent. */
   remove(user: Identity, connection: Connection): void {
-    const own = this.#byUser.get(user)
+    const own = this.byUser.get(user)
     if (own?.delete(connection) !== true) return
-    if (own.size === 0) this.#byUser.delete(user)
-    this.#recount(user, own.size + 1, own.size)
+    if (own.size === 0) this.byUser.delete(user)
+    this.recount(user, own.size + 1, own.size)
     if (user !== nobody) return
-    this.#visitors!.remove(keyOf(this.#addresses.get(connection)!), connection)
-    this.#addresses.delete(connection)
+    this.visitors!.remove(keyOf(this.addresses.get(connection)!), connection)
+    this.addresses.delete(connection)
   }
 
   /** Notes that a user has one connection more or less. */
-  #recount(user: Identity, before: number, now: number): void {
+  private recount(user: Identity, before: number, now: number): void {
     this.size += now - before
     if (user === undefined) return
-    const left = this.#byCount.get(before)
-    if (left?.delete(user) === true && left.size === 0) this.#byCount.delete(before)
-    if (now > 0) this.#byCount.set(now, (this.#byCount.get(now) ?? new Set<string>()).add(user))
-    if (now > this.#most || !this.#byCount.has(this.#most)) this.#most = now
+    const left = this.byCount.get(before)
+    if (left?.delete(user) === true && left.size === 0) this.byCount.delete(before)
+    if (now > 0) this.byCount.set(now, (this.byCount.get(now) ?? new Set<string>()).add(user))
+    if (now > this.most || !this.byCount.has(this.most)) this.most = now
   }
 
   /** On a full server, returns the connection that must make room for a new one of this user, if any. */
-  #evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
+  private evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
     // With a difference of one, two users would take the slot from each other for ever.
-    const min = user === undefined ? 1 : (this.#byUser.get(user)?.size ?? 0) + 2
-    if (this.#most >= min) return this.#newestOfLargest()
-    const other = user === nobody ? this.#visitors && this.#visitors.#evictedFor(keyOf(address), "") : undefined
+    const min = user === undefined ? 1 : (this.byUser.get(user)?.size ?? 0) + 2
+    if (this.most >= min) return this.newestOfLargest()
+    const other = user === nobody ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined
     return other && { user: nobody, connection: other.connection }
   }
 
   /** The newest connection of the user with the most. Never the administrator's. */
-  #newestOfLargest(): { user: string; connection: Connection } {
-    const user = this.#byCount.get(this.#most)!.values().next().value!
-    if (user === nobody) return { user, connection: this.#visitors!.#newestOfLargest().connection }
-    return { user, connection: [...this.#byUser.get(user)!].at(-1)! }
+  private newestOfLargest(): { user: string; connection: Connection } {
+    const user = this.byCount.get(this.most)!.values().next().value!
+    if (user === nobody) return { user, connection: this.visitors!.newestOfLargest().connection }
+    return { user, connection: [...this.byUser.get(user)!].at(-1)! }
   }
 }
 

@@ -52,68 +52,68 @@ export const withJoinedCommits = (store: Store): Effect.Effect<Store, never, Sco
     : Effect.map(FiberSet.makeRuntime(), (fork) => ({ ...store, commit: new Joiner(store, fork).commit }))
 
 class Joiner {
-  readonly #store: Store
-  readonly #fork: Fork
-  readonly #waiting = new Set<WaitingBatch>()
+  private readonly store: Store
+  private readonly fork: Fork
+  private readonly waiting = new Set<WaitingBatch>()
   /** The number of small batches in the calls in flight. */
-  #inFlight = 0
+  private inFlight = 0
   /** The number of these calls that have several batches. */
-  #joinedCalls = 0
+  private joinedCalls = 0
   /** Runs while batches wait. */
-  #timer: Fiber.Fiber<void> | undefined
+  private timer: Fiber.Fiber<void> | undefined
 
   constructor(store: Store, fork: Fork) {
-    this.#store = store
-    this.#fork = fork
+    this.store = store
+    this.fork = fork
   }
 
   readonly commit = (requests: Requests): Replies => {
-    if (!isWorthJoining(requests)) return this.#store.commit(requests)
+    if (!isWorthJoining(requests)) return this.store.commit(requests)
     return Effect.callback((resume) => {
       const batch = { requests, resume }
-      this.#waiting.add(batch)
-      this.#sendIfDue()
-      return Effect.sync(() => this.#waiting.delete(batch))
+      this.waiting.add(batch)
+      this.sendIfDue()
+      return Effect.sync(() => this.waiting.delete(batch))
     })
   }
 
-  #sendIfDue(): void {
-    const { size } = this.#waiting
+  private sendIfDue(): void {
+    const { size } = this.waiting
     if (size === 0) return
-    const { capabilities } = this.#store
+    const { capabilities } = this.store
     const max = maxBatchesInFlight(capabilities)
     // One disk makes one sync at a time, so beside a joined call a further one would only wait in the store.
     const isDue =
       capabilities.durability === "disk"
-        ? this.#joinedCalls === 0 && this.#inFlight < max
-        : deservesCall(size, this.#inFlight, max)
-    if (isDue) this.#sendAll()
-    else this.#timer ??= this.#fork(this.#sendLater)
+        ? this.joinedCalls === 0 && this.inFlight < max
+        : deservesCall(size, this.inFlight, max)
+    if (isDue) this.sendAll()
+    else this.timer ??= this.fork(this.sendLater)
   }
 
-  readonly #sendLater = Effect.map(Effect.sleep(maxWaitMillis), () => {
-    this.#timer = undefined
-    this.#sendAll()
+  private readonly sendLater = Effect.map(Effect.sleep(maxWaitMillis), () => {
+    this.timer = undefined
+    this.sendAll()
   })
 
-  #sendAll(): void {
-    this.#timer?.interruptUnsafe()
-    this.#timer = undefined
-    const queue = [...this.#waiting]
-    this.#waiting.clear()
-    const maxRequests = Math.min(maxJoinedRequests, this.#store.capabilities.limits.batchRequests)
-    while (queue.length > 0) this.#send(queue.splice(0, joinableCount(queue, maxRequests)))
+  private sendAll(): void {
+    this.timer?.interruptUnsafe()
+    this.timer = undefined
+    const queue = [...this.waiting]
+    this.waiting.clear()
+    const maxRequests = Math.min(maxJoinedRequests, this.store.capabilities.limits.batchRequests)
+    while (queue.length > 0) this.send(queue.splice(0, joinableCount(queue, maxRequests)))
   }
 
   /** The call has a fiber of its own, so that a client who leaves does not interrupt it for the others. */
-  #send(batches: ReadonlyArray<WaitingBatch>): void {
-    const store = this.#store
-    this.#inFlight += batches.length
-    if (batches.length > 1) this.#joinedCalls++
-    this.#fork(Effect.suspend(() => store.commit(joinBatches(batches)))).addObserver((exit) => {
-      this.#inFlight -= batches.length
-      if (batches.length > 1) this.#joinedCalls--
-      this.#sendIfDue()
+  private send(batches: ReadonlyArray<WaitingBatch>): void {
+    const store = this.store
+    this.inFlight += batches.length
+    if (batches.length > 1) this.joinedCalls++
+    this.fork(Effect.suspend(() => store.commit(joinBatches(batches)))).addObserver((exit) => {
+      this.inFlight -= batches.length
+      if (batches.length > 1) this.joinedCalls--
+      this.sendIfDue()
       if (batches.length === 1) batches[0]!.resume(exit)
       else if (Exit.isSuccess(exit))
         splitReplies(batches, exit.value).forEach((replies, i) => batches[i]!.resume(Effect.succeed(replies)))

@@ -32,16 +32,16 @@ class History implements Stage {
   readonly cluster: Cluster
   readonly ledger = new Ledger(() => ({ millis: this.world.sim.elapsedMillis, version: this.cluster.machine.version }))
   readonly conditions: Conditions
-  readonly #plan: Plan
-  readonly #pages = new Map<number, Page>()
-  readonly #releases = new Map<string, Release>()
+  private readonly plan: Plan
+  private readonly pages = new Map<number, Page>()
+  private readonly releases = new Map<string, Release>()
   /** The servers that have a fault now, and the other faults that last. */
-  readonly #busy = new Set<string>()
-  #operations = 0
+  private readonly busy = new Set<string>()
+  private operations = 0
 
   constructor(world: World, plan: Plan) {
     this.world = world
-    this.#plan = plan
+    this.plan = plan
     this.network = new Network(world, { delay: plan.messageFaultRate, loss: plan.messageFaultRate })
     this.cluster = new Cluster(world, this.network, {
       users: [],
@@ -52,8 +52,8 @@ class History implements Stage {
     this.conditions = { delays: new Map(), loginMillis: plan.loginMillis, isLoginDown: false, runs: [] }
   }
 
-  start(server: string, release = this.#releases.get(server)!): void {
-    this.#releases.set(server, release)
+  start(server: string, release = this.releases.get(server)!): void {
+    this.releases.set(server, release)
     this.ledger.releases.add(release)
     this.world.trace(`${server} starts with the ${release} release`)
     const served = StoreServer.layerWith<typeof records.old>(records[release], { login })
@@ -61,10 +61,10 @@ class History implements Stage {
   }
 
   operate(name: Edit["name"], team: string, user: string) {
-    return this.#write({ name, team, user, op: `o${this.#operations++}`, id: 0, rank: 0 })
+    return this.write({ name, team, user, op: `o${this.operations++}`, id: 0, rank: 0 })
   }
 
-  #write(edit: Edit) {
+  private write(edit: Edit) {
     return Effect.provideService(Tx.transact(apply(edit)), Conditions, this.conditions)
   }
 
@@ -76,10 +76,10 @@ class History implements Stage {
     cluster.faults.resume()
     const running: Array<Fiber.Fiber<unknown, unknown>> = []
     let millis = 0
-    for (const step of this.#plan.steps) {
+    for (const step of this.plan.steps) {
       if (step.atMillis > millis) yield* Effect.sleep(step.atMillis - millis)
       millis = step.atMillis
-      running.push(yield* Effect.forkChild(this.#take(step), { startImmediately: true }))
+      running.push(yield* Effect.forkChild(this.take(step), { startImmediately: true }))
     }
     yield* Fiber.joinAll(running)
     world.trace("all faults heal")
@@ -90,7 +90,7 @@ class History implements Stage {
     const open = ledger.visits.flatMap(({ calls }) => calls).filter(({ name }) => name === "approve")
     for (const team of teams)
       if (open.some(({ payload }) => payload.team === team)) yield* this.operate("open", team, "operator")
-    for (const [id, page] of this.#pages) {
+    for (const [id, page] of this.pages) {
       const payload = { op: `last${id}`, team: "red", id, rank: 0 }
       page.mutate({ name: "put", payload, isOptimistic: true, hasKey: false })
     }
@@ -99,7 +99,7 @@ class History implements Stage {
 
   private readonly setUp = Effect.gen({ self: this }, function* () {
     const { cluster, conditions, ledger, network, world } = this
-    const { pages, releases, steps } = this.#plan
+    const { pages, releases, steps } = this.plan
     yield* tasks.setMany(initialState.tasks.map((task) => [[task.team, task.id], task] as const))
     const record = Stream.runForEach(journal.changes({ from: cluster.machine.version }), (change) =>
       Effect.sync(() => {
@@ -118,14 +118,14 @@ class History implements Stage {
       const host = world.addHost(`page${i}`)
       host.aheadMillis = setup.aheadMillis
       network.latencies.set(host.name, setup.latencyMillis)
-      this.#pages.set(i, new Page(this, host, yield* Fiber.join(host.start(Effect.context<never>())), setup))
+      this.pages.set(i, new Page(this, host, yield* Fiber.join(host.start(Effect.context<never>())), setup))
     }
   })
 
-  #take(step: Step): Effect.Effect<unknown, unknown, Store> {
-    const page = this.#pages.get(step.page)!
-    if (step.kind === "fault") return this.#strike(page, step)
-    if (step.kind === "write") return this.#write(step.edit)
+  private take(step: Step): Effect.Effect<unknown, unknown, Store> {
+    const page = this.pages.get(step.page)!
+    if (step.kind === "fault") return this.strike(page, step)
+    if (step.kind === "write") return this.write(step.edit)
     const what = step.kind === "mutate" ? `${step.name} ${step.payload.op}` : "query" in step ? step.query : step.team
     this.world.trace(`${page.host.name}: ${step.kind} ${what}`)
     if (step.kind === "mutate") page.mutate(step)
@@ -134,12 +134,12 @@ class History implements Stage {
     return Effect.void
   }
 
-  #strike(page: Page, { choice, millis, name }: Fault) {
+  private strike(page: Page, { choice, millis, name }: Fault) {
     const choose = <A>(items: ReadonlyArray<A>) => items[choice % items.length]!
     const server = serverNames.find((each) => each === this.network.serverOf(page.host)) ?? choose(serverNames)
     const subject = name in ofServers ? server : name
-    if (this.#busy.has(subject)) return Effect.void
-    this.#busy.add(subject)
+    if (this.busy.has(subject)) return Effect.void
+    this.busy.add(subject)
     this.world.note(`fault: ${name}`, `${page.host.name} at ${server}`)
     if (millis > 30_000) this.world.note("fault: for more than 30 s")
     const fault: Effect.Effect<unknown, unknown, Store> = faults[name](this, {
@@ -150,7 +150,7 @@ class History implements Stage {
       choose
     })
     return Effect.map(fault, () => {
-      this.#busy.delete(subject)
+      this.busy.delete(subject)
       this.world.trace(`ended: ${name}`)
     })
   }
@@ -159,8 +159,8 @@ class History implements Stage {
     for (let millis = 20; ; millis *= 1.25) {
       yield* Effect.sleep(millis / 4)
       const found = [...unsettled(this.ledger)]
-      for (const [i, { connection, host, pending, visit }] of this.#pages) {
-        const isNewer = this.#plan.pages[i]!.release === "new" && [...this.#releases.values()].includes("old")
+      for (const [i, { connection, host, pending, visit }] of this.pages) {
+        const isNewer = this.plan.pages[i]!.release === "new" && [...this.releases.values()].includes("old")
         if (connection !== "connected" && !(connection === "outdated" && isNewer))
           found.push(`${host.name} is ${connection}`)
         if (pending !== visit.calls.filter(({ ended }) => ended === undefined).length)

@@ -64,15 +64,15 @@ export class Ledger {
   readonly visits: Array<Visit> = []
   /** The releases that servers have had. */
   readonly releases = new Set<Release>()
-  readonly #present: () => Omit<Moment, "tick">
-  #ticks = 0
+  private readonly present: () => Omit<Moment, "tick">
+  private ticks = 0
 
   constructor(present: () => Omit<Moment, "tick">) {
-    this.#present = present
+    this.present = present
   }
 
   now(): Moment {
-    return { tick: this.#ticks++, ...this.#present() }
+    return { tick: this.ticks++, ...this.present() }
   }
 }
 

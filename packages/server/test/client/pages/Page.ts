@@ -76,63 +76,63 @@ export class Page {
   /** Whether a server has told the page who its present user is. */
   hasConnected = false
   visit!: Visit
-  readonly #around: Surroundings
-  readonly #atoms: Atoms.Atoms<typeof apis.new>
-  readonly #registry: AtomRegistry.AtomRegistry
-  readonly #views = Atom.make<ReadonlyArray<View>>([])
-  readonly #mutations = new Map<string, Atoms.Mutation<Payload, number, unknown>>()
+  private readonly around: Surroundings
+  private readonly atoms: Atoms.Atoms<typeof apis.new>
+  private readonly registry: AtomRegistry.AtomRegistry
+  private readonly views = Atom.make<ReadonlyArray<View>>([])
+  private readonly mutations = new Map<string, Atoms.Mutation<Payload, number, unknown>>()
 
   /** `context` has the clock and the random numbers of the host. */
   constructor(around: Surroundings, host: Host, context: Context.Context<never>, setup: PageSetup) {
-    this.#around = around
+    this.around = around
     this.host = host
     this.cookie = setup.user
-    this.#beginVisit()
+    this.beginVisit()
     // An old page never calls the function that it lacks.
     const api = apis[setup.release] as typeof apis.new
-    this.#atoms = Atoms.make(api, setup.isBalanced ? "ws://balancer" : ["ws://s1", "ws://s2"])
+    this.atoms = Atoms.make(api, setup.isBalanced ? "ws://balancer" : ["ws://s1", "ws://s2"])
     const scheduleTask = (task: () => void) => around.world.sim.after(0, () => host.whenRunning(task))
     // A registry flushes the tasks of its scheduler, and must not run those of other hosts.
     const own = new Scheduler.MixedScheduler("async", scheduleTask)
     const browser = context.pipe(
-      Context.add(OpenWebSocket, (url) => this.#open(new URL(url).hostname)),
+      Context.add(OpenWebSocket, (url) => this.open(new URL(url).hostname)),
       Context.add(Scheduler.Scheduler, own)
     )
-    const { layer } = this.#atoms.runtime
+    const { layer } = this.atoms.runtime
     const simulated = Layer.provideMerge(AtomRegistry.make().get(layer), Layer.succeedContext(browser))
-    this.#registry = AtomRegistry.make({ scheduleTask, initialValues: [[layer, simulated]] })
-    this.#watch()
+    this.registry = AtomRegistry.make({ scheduleTask, initialValues: [[layer, simulated]] })
+    this.watch()
   }
 
   get connection(): string {
-    return this.#registry.get(this.#atoms.connection)
+    return this.registry.get(this.atoms.connection)
   }
 
   /** How many mutations wait, as the page tells its user. */
   get pending(): number {
-    return this.#registry.get(this.#atoms.pendingMutations)
+    return this.registry.get(this.atoms.pendingMutations)
   }
 
   show(query: QueryName, team: string): void {
-    this.#registry.update(this.#views, (views) =>
+    this.registry.update(this.views, (views) =>
       views.some((view) => view.query === query && view.team === team) ? views : [...views, { query, team }]
     )
   }
 
   hide(query: QueryName, team: string): void {
-    this.#registry.update(this.#views, (views) => views.filter((view) => view.query !== query || view.team !== team))
+    this.registry.update(this.views, (views) => views.filter((view) => view.query !== query || view.team !== team))
   }
 
   loadMore(team: string): void {
     this.show("tasks", team)
-    this.#registry.set(this.#atoms.pages("tasks", { team }), undefined)
+    this.registry.set(this.atoms.pages("tasks", { team }), undefined)
   }
 
   mutate(mutation: Mutation): void {
-    const { ledger, world } = this.#around
+    const { ledger, world } = this.around
     const call: Call = { ...mutation, began: ledger.now() }
     this.visit.calls.push(call)
-    const send = this.#registry.get(this.#mutationOf(mutation).promiseExit)
+    const send = this.registry.get(this.mutationOf(mutation).promiseExit)
     void send(mutation.payload).then((exit) => {
       call.ended = ledger.now()
       call.outcome = exit._tag === "Success" ? exit.value : nameOf(exit.cause)
@@ -148,47 +148,47 @@ export class Page {
   logIn(user: string): void {
     this.cookie = user
     this.hasConnected = false
-    this.visit.ended = this.#around.ledger.now()
+    this.visit.ended = this.around.ledger.now()
     const last = this.visit.screens.at(-1)!
-    this.#beginVisit()
+    this.beginVisit()
     const { screens } = this.visit
     screens.push(last)
-    this.#registry.refresh(this.#atoms.runtime)
+    this.registry.refresh(this.atoms.runtime)
     // The old client closes within that call, where a browser paints nothing. What remains, the next user sees.
     screens.splice(0, screens.length - 1)
   }
 
-  #beginVisit(): void {
+  private beginVisit(): void {
     this.visit = { page: this.host.name, user: this.cookie, aheadMillis: this.host.aheadMillis, calls: [], screens: [] }
-    this.#around.ledger.visits.push(this.visit)
+    this.around.ledger.visits.push(this.visit)
   }
 
-  #open(address: string) {
-    const { network, world } = this.#around
+  private open(address: string) {
+    const { network, world } = this.around
     const servers = address === "balancer" ? network.listening : [address]
     const server = this.isOffline || servers.length === 0 ? "nowhere" : world.prng.pick(servers)
     if (server !== "nowhere") world.trace(`${this.host.name} dials ${server}`)
     return openWebSocket(network, this.host, server, this.cookie)
   }
 
-  #mutationOf({ hasKey, isOptimistic, name }: Mutation) {
+  private mutationOf({ hasKey, isOptimistic, name }: Mutation) {
     const key = [name, hasKey, isOptimistic].join()
-    if (!this.#mutations.has(key)) {
-      const atom = this.#atoms.mutation(name, {
+    if (!this.mutations.has(key)) {
+      const atom = this.atoms.mutation(name, {
         optimistic: isOptimistic ? ({ op }) => updatesOf(name, op) : undefined,
         idempotencyKey: hasKey ? ({ op }) => op : undefined
       })
-      this.#mutations.set(key, atom)
+      this.mutations.set(key, atom)
     }
-    return this.#mutations.get(key)!
+    return this.mutations.get(key)!
   }
 
-  #watch(): void {
-    const { ledger, world } = this.#around
-    const { connection, pages, query } = this.#atoms
+  private watch(): void {
+    const { ledger, world } = this.around
+    const { connection, pages, query } = this.atoms
     const atomOf = ({ query: name, team }: View): Atom.Atom<Parameters<typeof shownOf>[1]> =>
       name === "tasks" ? pages(name, { team }) : query(name, { team })
-    const screen = Atom.readable((get) => get(this.#views).map((view) => shownOf(view, get(atomOf(view)))))
+    const screen = Atom.readable((get) => get(this.views).map((view) => shownOf(view, get(atomOf(view)))))
     const onScreen = (results: ReadonlyArray<Shown>) => {
       const now = ledger.now()
       this.visit.screens.push({ ...now, results })
@@ -203,9 +203,9 @@ export class Page {
       this.hasConnected ||= state === "connected"
       world.note(`connection: ${state}`, this.host.name)
     }
-    this.#registry.mount(this.#atoms.pendingMutations)
-    this.#registry.subscribe(screen, onScreen, { immediate: true })
-    this.#registry.subscribe(connection, onConnection, { immediate: true })
+    this.registry.mount(this.atoms.pendingMutations)
+    this.registry.subscribe(screen, onScreen, { immediate: true })
+    this.registry.subscribe(connection, onConnection, { immediate: true })
   }
 }
 

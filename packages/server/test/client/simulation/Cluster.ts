@@ -54,20 +54,20 @@ export class Cluster {
   readonly store: Backend["Service"]
   readonly faults: Faults
   readonly servers = new Map<string, Server>()
-  readonly #world: World
-  readonly #network: Network
-  readonly #options: Options
+  private readonly world: World
+  private readonly network: Network
+  private readonly options: Options
   /** The users whose tokens are valid. */
-  readonly #users: Set<string>
-  readonly #updates = new Map<string, Queue.Queue<StoreServer.Credentials>>()
+  private readonly users: Set<string>
+  private readonly updates = new Map<string, Queue.Queue<StoreServer.Credentials>>()
   /** The version of each replica that lags, by the name of its server. */
-  readonly #lagging = new Map<string, { readonly snapshot: MachineSnapshot; readonly stop: () => void }>()
+  private readonly lagging = new Map<string, { readonly snapshot: MachineSnapshot; readonly stop: () => void }>()
 
   constructor(world: World, network: Network, options: Options) {
-    const { faultRate = 0, recentCommits, users } = (this.#options = options)
-    this.#world = world
-    this.#network = network
-    this.#users = new Set(users)
+    const { faultRate = 0, recentCommits, users } = (this.options = options)
+    this.world = world
+    this.network = network
+    this.users = new Set(users)
     this.machine = new Machine({ limits: { recentCommits } })
     this.store = MemoryBackend.of(this.machine)
     const rates = Object.fromEntries(storeFaults.map((fault) => [fault, faultRate]))
@@ -76,22 +76,22 @@ export class Cluster {
   }
 
   get isStoreFar(): boolean {
-    return this.#options.faultRate !== undefined
+    return this.options.faultRate !== undefined
   }
 
   /** Starts a server of the bank. */
   start(name: string): void {
     const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
-    const options = { token: Redacted.make("administrator"), users: this.#tokens(), updates: Stream.fromQueue(updates) }
-    this.#updates.set(name, updates)
+    const options = { token: Redacted.make("administrator"), users: this.tokens(), updates: Stream.fromQueue(updates) }
+    this.updates.set(name, updates)
     this.launch(name, StoreServer.layerWith(bank, options))
   }
 
   /** Starts any server. */
   launch(name: string, served: Layer.Layer<never, unknown, Backend>): void {
-    const host = this.#world.addHost(name)
-    const server = Layer.provide(served, this.#storeOf(host))
-    const fiber = host.start(Effect.provideService(Layer.launch(server), OpenPort, () => this.#network.listen(host)))
+    const host = this.world.addHost(name)
+    const server = Layer.provide(served, this.storeOf(host))
+    const fiber = host.start(Effect.provideService(Layer.launch(server), OpenPort, () => this.network.listen(host)))
     this.servers.set(name, { host, fiber })
   }
 
@@ -99,8 +99,8 @@ export class Cluster {
   kill(name: string): void {
     const { host } = this.servers.get(name)!
     host.pause()
-    this.#world.hosts.splice(this.#world.hosts.indexOf(host), 1)
-    this.#network.kill(host)
+    this.world.hosts.splice(this.world.hosts.indexOf(host), 1)
+    this.network.kill(host)
   }
 
   /** Lets a server shut down, and kills it if that takes too long. */
@@ -111,37 +111,37 @@ export class Cluster {
   }
 
   setToken(user: string, isValid: boolean): void {
-    if (isValid) this.#users.add(user)
-    else this.#users.delete(user)
-    for (const [name, updates] of this.#updates)
-      this.servers.get(name)!.host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.#tokens() }))
+    if (isValid) this.users.add(user)
+    else this.users.delete(user)
+    for (const [name, updates] of this.updates)
+      this.servers.get(name)!.host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.tokens() }))
   }
 
   /** Lets the replica of a server catch up only when that server commits. Returns the function that ends this. */
   lag(name: string): () => void {
-    this.#holdPresent(name)
-    const heal = this.#network.partition((from, to) => from === "leader" && to === name)
+    this.holdPresent(name)
+    const heal = this.network.partition((from, to) => from === "leader" && to === name)
     return () => {
-      this.#lagging.get(name)?.stop()
-      this.#lagging.delete(name)
+      this.lagging.get(name)?.stop()
+      this.lagging.delete(name)
       heal()
     }
   }
 
-  #holdPresent(name: string): void {
+  private holdPresent(name: string): void {
     const snapshot = new MachineSnapshot(this.machine)
-    this.#lagging.get(name)?.stop()
-    this.#lagging.set(name, { snapshot, stop: snapshot.follow() })
+    this.lagging.get(name)?.stop()
+    this.lagging.set(name, { snapshot, stop: snapshot.follow() })
   }
 
-  #replicaOf(name: string, replicate: Effect.Effect<void>): Backend["Service"] {
+  private replicaOf(name: string, replicate: Effect.Effect<void>): Backend["Service"] {
     const { store } = this
-    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#holdPresent(name))
+    const catchUp = Effect.sync(() => this.lagging.has(name) && this.holdPresent(name))
     return {
       ...store,
       capabilities: { ...store.capabilities, reads: "local" },
       read: (request) => {
-        const { snapshot } = this.#lagging.get(name) ?? {}
+        const { snapshot } = this.lagging.get(name) ?? {}
         const isHeld = snapshot !== undefined && (request.at ?? snapshot.version) === snapshot.version
         return isHeld ? Effect.sync(() => snapshot.read(request)) : store.read(request)
       },
@@ -151,21 +151,21 @@ export class Cluster {
     }
   }
 
-  #tokens() {
-    return Object.fromEntries([...this.#users].map((user) => [user, Redacted.make(tokenOf(user))]))
+  private tokens() {
+    return Object.fromEntries([...this.users].map((user) => [user, Redacted.make(tokenOf(user))]))
   }
 
-  #storeOf({ name }: Host): Layer.Layer<Backend> {
-    const { faultRate, hasReplicas } = this.#options
+  private storeOf({ name }: Host): Layer.Layer<Backend> {
+    const { faultRate, hasReplicas } = this.options
     if (faultRate === undefined)
       return Layer.succeed(Backend, { ...this.store, capabilities: { ...this.store.capabilities, reach: "host" } })
-    const { prng, sim } = this.#world
+    const { prng, sim } = this.world
     const oneWay = (from: string, to: string) =>
       Effect.callback<void>((resume) => {
-        sim.after(2 * prng.unit(), () => this.#network.whenReachable(from, to, () => resume(Effect.void)))
+        sim.after(2 * prng.unit(), () => this.network.whenReachable(from, to, () => resume(Effect.void)))
       })
     const back = oneWay("store", name)
-    const store = hasReplicas ? this.#replicaOf(name, oneWay("leader", name)) : this.store
+    const store = hasReplicas ? this.replicaOf(name, oneWay("leader", name)) : this.store
     const far = FarStore.remote(store, { there: oneWay(name, "store"), back })
     const layer = Layer.succeed(Backend, {
       ...far,

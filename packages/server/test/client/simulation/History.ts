@@ -52,19 +52,19 @@ class History implements Stage {
   readonly users: ReadonlyArray<User>
   readonly busy = new Set<string>()
   readonly running = new Map<Hold, User>()
-  readonly #ledger = new Ledger()
-  readonly #recentCommits: number
-  readonly #doubleRate: number
+  private readonly ledger = new Ledger()
+  private readonly recentCommits: number
+  private readonly doubleRate: number
   /** The host that doubles messages, and what starts its work. */
-  readonly #proxy: Host
-  #forkAtProxy: (work: Effect.Effect<void>) => unknown = () => {}
-  #doubling = 0
+  private readonly proxy: Host
+  private forkAtProxy: (work: Effect.Effect<void>) => unknown = () => {}
+  private doubling = 0
 
   /** Each history has only some kinds of work and of faults, so that these meet each other more often. */
   constructor(world: World) {
     const { prng } = (this.world = world)
-    this.#recentCommits = prng.pick([shortLog, 16_384, 16_384])
-    this.#doubleRate = prng.pick([0, 0.03, 0.1])
+    this.recentCommits = prng.pick([shortLog, 16_384, 16_384])
+    this.doubleRate = prng.pick([0, 0.03, 0.1])
     this.network = new Network(world, { delay: prng.pick([0, 0.01, 0.03]), loss: prng.pick([0, 0.01, 0.03]) })
     // The order of a pipeline is most at risk if the store fails while calls of that pipeline run, and more of them follow.
     const isOfOrder = prng.chance(1 / 16)
@@ -76,16 +76,16 @@ class History implements Stage {
         : [undefined]
     const faultRate = prng.pick(faultRates)
     const userNames = ["ada", "bob", "eve"].slice(0, prng.pick([2, 2, 3]))
-    this.cluster = new Cluster(world, this.network, { users: userNames, recentCommits: this.#recentCommits, faultRate })
+    this.cluster = new Cluster(world, this.network, { users: userNames, recentCommits: this.recentCommits, faultRate })
     const activities: Array<Activity> = [isOfOrder ? "pay" : prng.pick(["note", "pay", "pay"] as const)]
     if (!isOfOrder && prng.chance(0.6)) activities.push(prng.pick(["lock", "lock", "queue"] as const))
     if (!isOfOrder && prng.chance(0.3)) activities.push(prng.pick(["note", "pay", "queue"] as const))
     const version = () => this.cluster.machine.version
     const burstMillis = isOfOrder ? 300 : 4000
-    const shared = { ledger: this.#ledger, version, activities, burstMillis, running: this.running }
+    const shared = { ledger: this.ledger, version, activities, burstMillis, running: this.running }
     this.users = userNames.map((name) => new User(world, world.addHost(name), shared))
-    this.#proxy = world.addHost("proxy")
-    world.trace(`${activities.join(", ")}; the store keeps ${this.#recentCommits} commits`)
+    this.proxy = world.addHost("proxy")
+    world.trace(`${activities.join(", ")}; the store keeps ${this.recentCommits} commits`)
   }
 
   /** Runs where the store is, without faults. */
@@ -103,13 +103,13 @@ class History implements Stage {
     world.isCalm = true
     cluster.faults.heal()
     for (const user of users) user.isActive = false
-    const isIdle = () => this.#doubling === 0 && users.every(({ pending }) => pending === 0)
-    yield* this.#expect(() => (isIdle() ? [] : ["progress: a call, a lock or a handler has not ended"]))
+    const isIdle = () => this.doubling === 0 && users.every(({ pending }) => pending === 0)
+    yield* this.expect(() => (isIdle() ? [] : ["progress: a call, a lock or a handler has not ended"]))
     yield* this.goOn
-    if (this.#recentCommits === shortLog) yield* this.reconnectInBusyStore
+    if (this.recentCommits === shortLog) yield* this.reconnectInBusyStore
     if (world.prng.chance(0.2)) yield* this.revokeAll
     // An item may still be leased to a session that has ended. Servers look for those at the pace of their own, longer lease.
-    yield* this.#expect(() => checkCalls(this.#ledger), patienceMillis, this.#readQueue)
+    yield* this.expect(() => checkCalls(this.ledger), patienceMillis, this.readQueue)
   })
 
   private readonly revokeAll = Effect.gen({ self: this }, function* () {
@@ -120,7 +120,7 @@ class History implements Stage {
       cluster.setToken(user.host.name, false)
     }
     const isOpen = () => users.some(({ following }) => following > 0)
-    yield* this.#expect(() => (isOpen() ? ["stream: one is still open without a token"] : []), 5000)
+    yield* this.expect(() => (isOpen() ? ["stream: one is still open without a token"] : []), 5000)
   })
 
   private readonly setUp = Effect.gen({ self: this }, function* () {
@@ -130,7 +130,7 @@ class History implements Stage {
       const record = Stream.runForEach(ref.changes({ from: cluster.machine.version }), (change) => {
         if (!("value" in change)) return Effect.sync(() => world.violate(`the store has reported ${change._tag}`))
         const { value, version } = change
-        this.#ledger.writes[cell as Cell].push({
+        this.ledger.writes[cell as Cell].push({
           ...value,
           version,
           after: "oldValue" in change ? change.oldValue.op : ""
@@ -140,31 +140,31 @@ class History implements Stage {
       yield* Effect.forkScoped(record)
     }
     for (const name of serverNames) cluster.start(name)
-    this.#proxy.start(
+    this.proxy.start(
       Effect.scoped(
         Effect.flatMap(FiberSet.makeRuntime(), (fork) => {
-          this.#forkAtProxy = fork
+          this.forkAtProxy = fork
           return Effect.never
         })
       )
     )
     yield* Effect.sleep(30)
-    for (const user of this.users) this.#connect(user)
+    for (const user of this.users) this.connect(user)
     yield* Effect.sleep(200)
   })
 
-  #connect({ host, run }: User): void {
+  private connect({ host, run }: User): void {
     const { prng } = this.world
     if (prng.chance(0.15)) {
       host.aheadMillis = prng.pick([-180, -30, 5, 180]) * 60_000
       this.world.note("fault: wrong clock", `${host.name} is ${host.aheadMillis} ms ahead`)
     }
     const servers = prng.shuffle(serverNames)
-    const connection = layerConnection(this.network, host, servers, (request) => this.#mayDouble(host.name, request))
+    const connection = layerConnection(this.network, host, servers, (request) => this.mayDouble(host.name, request))
     const client = Collections.layerRemote(bank, { timeout: prng.pick([600, 1500, 30_000, 30_000]) })
     const warnings = Logger.make(({ message }) => {
       if (!String(message).includes("requeue is not confirmed")) return
-      this.#ledger.unconfirmedRequeues++
+      this.ledger.unconfirmedRequeues++
       this.world.note("call: requeue not confirmed", host.name)
     })
     host.start(
@@ -175,25 +175,25 @@ class History implements Stage {
     )
   }
 
-  #mayDouble(user: string, request: RequestEncoded): void {
+  private mayDouble(user: string, request: RequestEncoded): void {
     const { network, world } = this
-    if (world.isCalm || !world.prng.chance(this.#doubleRate)) return
+    if (world.isCalm || !world.prng.chance(this.doubleRate)) return
     const { payload, tag } = request
     const text = payload instanceof Uint8Array ? Buffer.from(payload).toString() : JSON.stringify(payload)
     const op = /[a-z]+\.[a-z]+\d+;/.exec(text)?.[0]
     // A take has no name in its payload.
-    const polls = this.#ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
+    const polls = this.ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
     for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : [op ?? ""])
-      this.#ledger.doubled.add(each)
+      this.ledger.doubled.add(each)
     const [millis, server] = [2000 ** world.prng.unit(), world.prng.pick(serverNames)]
     world.note("fault: doubled request", `${tag} ${op ?? user}, to ${server} in ${Math.round(millis)} ms`)
-    this.#doubling++
-    const sent = Effect.delay(sendAgain(network, this.#proxy, user, server, request), millis)
-    this.#forkAtProxy(Effect.map(sent, () => void this.#doubling--))
+    this.doubling++
+    const sent = Effect.delay(sendAgain(network, this.proxy, user, server, request), millis)
+    this.forkAtProxy(Effect.map(sent, () => void this.doubling--))
   }
 
   /** Waits until `look` finds no violation, and reports those that last. */
-  #expect(
+  private expect(
     look: () => ReadonlyArray<string>,
     maxMillis = patienceMillis,
     prepare: Effect.Effect<unknown, unknown, Store> = Effect.void
@@ -209,16 +209,19 @@ class History implements Stage {
     })
   }
 
-  readonly #readQueue = Effect.map(Effect.all([bank.inbox.values(), bank.inbox.delayed()]), ([ready, delayed]) => {
-    this.#ledger.left = [...ready, ...delayed.flatMap(({ value }) => Option.toArray(value))]
-  })
+  private readonly readQueue = Effect.map(
+    Effect.all([bank.inbox.values(), bank.inbox.delayed()]),
+    ([ready, delayed]) => {
+      this.ledger.left = [...ready, ...delayed.flatMap(({ value }) => Option.toArray(value))]
+    }
+  )
 
   /** Each user writes once more, and each stream gets a last change. */
   private readonly goOn = Effect.gen({ self: this }, function* () {
     // A connection may have fallen silent in the last moment of the faults.
     const { network } = this
     for (const user of this.users) user.probe(network.cutIfFaulty(user.host) || network.isResending)
-    yield* this.#expect(() => (this.users.some(({ pending }) => pending > 0) ? ["progress: a write hangs"] : []))
+    yield* this.expect(() => (this.users.some(({ pending }) => pending > 0) ? ["progress: a write hangs"] : []))
     yield* this.deliverChange
   })
 
@@ -226,15 +229,15 @@ class History implements Stage {
     for (const ref of [bank.note, bank.guarded])
       yield* ref.set({ op: `end${this.cluster.machine.version}`, balance: 0 })
     yield* Effect.sleep(10)
-    yield* this.#expect(() => checkStreams(this.#ledger, this.#recentCommits))
+    yield* this.expect(() => checkStreams(this.ledger, this.recentCommits))
   })
 
   /** The store forgets the last change of each stream, while all are connected. They have missed nothing. */
   private readonly reconnectInBusyStore = Effect.gen({ self: this }, function* () {
-    const { streams } = this.#ledger
+    const { streams } = this.ledger
     if (streams.length === 0) return
     const lengths = streams.map(({ seen }) => seen.length)
-    for (let i = 0; i < 9; i++) yield* Effect.delay(commitUnrelated(this.#recentCommits / 8), 20)
+    for (let i = 0; i < 9; i++) yield* Effect.delay(commitUnrelated(this.recentCommits / 8), 20)
     yield* Effect.sleep(20)
     for (const { host } of this.users) this.network.cut(host)
     this.world.note("fault: reconnect in a busy store", "all users")
@@ -244,7 +247,7 @@ class History implements Stage {
         this.world.violate(`stream: the changes of ${cell} at ${client} have a gap, but have missed nothing`)
   })
 
-  readonly forgetChanges = Effect.suspend(() => commitUnrelated(this.#recentCommits === shortLog ? shortLog + 1 : 0))
+  readonly forgetChanges = Effect.suspend(() => commitUnrelated(this.recentCommits === shortLog ? shortLog + 1 : 0))
 }
 
 /** Plays the history of a seed. The result has its log, its counts and its violations. */

@@ -20,19 +20,19 @@ export class Host {
   /** The time of the simulation at which it last went on after a stop. */
   wokeMillis = Number.NEGATIVE_INFINITY
   isRunning = true
-  readonly #sim: Sim
-  readonly #context: Context.Context<never>
-  readonly #seed: number
-  #parked: Array<Task> = []
+  private readonly sim: Sim
+  private readonly context: Context.Context<never>
+  private readonly seed: number
+  private parked: Array<Task> = []
   /** When it was suspended, and for how long it has been in all. Its monotonic clock leaves that time out. */
-  #suspendedAt: number | undefined
-  #suspendedMillis = 0
+  private suspendedAt: number | undefined
+  private suspendedMillis = 0
 
   /** `context` is that of the simulation. */
   constructor(sim: Sim, context: Context.Context<never>, name: string, seed: number) {
     this.name = name
-    this.#sim = sim
-    this.#seed = seed
+    this.sim = sim
+    this.seed = seed
     const { flush, scheduleTask } = sim.makeDispatcher()
     const dispatcher = { flush, scheduleTask: (task: Task) => scheduleTask(() => this.whenRunning(task), 0) }
     const scheduler: Scheduler.Scheduler = {
@@ -41,15 +41,12 @@ export class Host {
       shouldYield: (fiber) => !this.isRunning || sim.shouldYield(fiber),
       makeDispatcher: () => dispatcher
     }
-    this.#context = context.pipe(
-      Context.add(Clock.Clock, this.#makeClock()),
-      Context.add(Scheduler.Scheduler, scheduler)
-    )
+    this.context = context.pipe(Context.add(Clock.Clock, this.makeClock()), Context.add(Scheduler.Scheduler, scheduler))
   }
 
   /** Starts the one program of this host. */
   start<A, E>(program: Effect.Effect<A, E>): Fiber.Fiber<A, E> {
-    return Effect.runForkWith(this.#context)(Random.withSeed(Effect.andThen(Effect.yieldNow, program), this.#seed))
+    return Effect.runForkWith(this.context)(Random.withSeed(Effect.andThen(Effect.yieldNow, program), this.seed))
   }
 
   /** Stops the host, as SIGSTOP does: its monotonic clock goes on. Without `wake`, this is its death. */
@@ -60,46 +57,46 @@ export class Host {
   /** Stops the host, as closing a laptop does: its monotonic clock stands still, too. */
   suspend(): void {
     this.isRunning = false
-    this.#suspendedAt ??= this.#sim.elapsedMillis
+    this.suspendedAt ??= this.sim.elapsedMillis
   }
 
   wake(): void {
-    if (this.#suspendedAt !== undefined) this.#suspendedMillis += this.#sim.elapsedMillis - this.#suspendedAt
-    this.#suspendedAt = undefined
+    if (this.suspendedAt !== undefined) this.suspendedMillis += this.sim.elapsedMillis - this.suspendedAt
+    this.suspendedAt = undefined
     this.isRunning = true
-    this.wokeMillis = this.#sim.elapsedMillis
-    for (const task of this.#parked.splice(0)) this.#sim.after(0, () => this.whenRunning(task))
+    this.wokeMillis = this.sim.elapsedMillis
+    for (const task of this.parked.splice(0)) this.sim.after(0, () => this.whenRunning(task))
   }
 
   whenRunning(task: Task): void {
     if (this.isRunning) task()
-    else this.#parked.push(task)
+    else this.parked.push(task)
   }
 
-  get #steadyMillis(): number {
-    return (this.#suspendedAt ?? this.#sim.elapsedMillis) - this.#suspendedMillis
+  private get steadyMillis(): number {
+    return (this.suspendedAt ?? this.sim.elapsedMillis) - this.suspendedMillis
   }
 
-  #sleep(millis: number): Effect.Effect<void> {
+  private sleep(millis: number): Effect.Effect<void> {
     if (millis <= 0) return Effect.yieldNow
     if (!Number.isFinite(millis)) return Effect.never
     return Effect.callback((resume) => {
-      const dueMillis = this.#steadyMillis + millis
+      const dueMillis = this.steadyMillis + millis
       const look = (): void => {
-        const restMillis = dueMillis - this.#steadyMillis
-        if (!this.isRunning) this.#parked.push(look)
-        else if (restMillis > roundingMillis) cancel = this.#sim.after(restMillis, look)
+        const restMillis = dueMillis - this.steadyMillis
+        if (!this.isRunning) this.parked.push(look)
+        else if (restMillis > roundingMillis) cancel = this.sim.after(restMillis, look)
         else resume(Effect.void)
       }
-      let cancel = this.#sim.after(millis, look)
+      let cancel = this.sim.after(millis, look)
       return Effect.sync(() => cancel())
     })
   }
 
-  #makeClock(): Clock.Clock {
-    const millis = () => this.#sim.clock.currentTimeMillisUnsafe() + this.aheadMillis
+  private makeClock(): Clock.Clock {
+    const millis = () => this.sim.clock.currentTimeMillisUnsafe() + this.aheadMillis
     const nanos = () => BigInt(millis()) * 1_000_000n
-    const steadyNanos = () => BigInt(Math.round(this.#steadyMillis * 1e6))
+    const steadyNanos = () => BigInt(Math.round(this.steadyMillis * 1e6))
     return {
       currentTimeMillisUnsafe: millis,
       currentTimeMillis: Effect.sync(millis),
@@ -107,7 +104,7 @@ export class Host {
       currentTimeNanos: Effect.sync(nanos),
       monotonicTimeNanosUnsafe: steadyNanos,
       monotonicTimeNanos: Effect.sync(steadyNanos),
-      sleep: (duration) => this.#sleep(Duration.toMillis(duration))
+      sleep: (duration) => this.sleep(Duration.toMillis(duration))
     }
   }
 }

@@ -54,32 +54,32 @@ export class User {
   /** Whether it has lost its token or its rights at some time, and when it last got its rights back. */
   wasRefused = false
   rightsMillis = Number.NEGATIVE_INFINITY
-  readonly #world: World
-  readonly #ledger: Ledger
-  readonly #version: () => number
-  readonly #activities: ReadonlyArray<Activity>
-  readonly #burstMillis: number
-  readonly #running: Map<Hold, User>
-  #fork: (work: Work) => unknown = () => {}
-  #count = 0
+  private readonly world: World
+  private readonly ledger: Ledger
+  private readonly version: () => number
+  private readonly activities: ReadonlyArray<Activity>
+  private readonly burstMillis: number
+  private readonly running: Map<Hold, User>
+  private fork: (work: Work) => unknown = () => {}
+  private count = 0
 
   constructor(world: World, host: Host, shared: Shared) {
     this.host = host
-    this.#world = world
-    this.#ledger = shared.ledger
-    this.#version = shared.version
-    this.#activities = shared.activities
-    this.#burstMillis = shared.burstMillis
-    this.#running = shared.running
+    this.world = world
+    this.ledger = shared.ledger
+    this.version = shared.version
+    this.activities = shared.activities
+    this.burstMillis = shared.burstMillis
+    this.running = shared.running
   }
 
   /** Opens the streams, and waits for `begin`. */
   readonly run = Effect.gen({ self: this }, function* () {
-    const { prng } = this.#world
-    this.#fork = yield* FiberSet.makeRuntime<Remote>()
-    if (prng.chance(0.5)) this.#follow("note")
-    if (prng.chance(0.4)) this.#follow("guarded")
-    if (prng.chance(0.4) && this.#activities.includes("pay")) this.#watchPayments()
+    const { prng } = this.world
+    this.fork = yield* FiberSet.makeRuntime<Remote>()
+    if (prng.chance(0.5)) this.follow("note")
+    if (prng.chance(0.4)) this.follow("guarded")
+    if (prng.chance(0.4) && this.activities.includes("pay")) this.watchPayments()
     return yield* Effect.never
   })
 
@@ -87,19 +87,19 @@ export class User {
   begin(): void {
     this.isActive = true
     const bursts = Effect.sync(() => this.burst())
-    this.#repeat(bursts, this.#burstMillis)
-    if (this.#activities.includes("lock")) this.#repeat(this.#holdLock, 700)
-    if (this.#activities.includes("queue")) this.#repeat(this.#handleItem, 1500)
+    this.repeat(bursts, this.burstMillis)
+    if (this.activities.includes("lock")) this.repeat(this.holdLock, 700)
+    if (this.activities.includes("queue")) this.repeat(this.handleItem, 1500)
   }
 
   /** Starts a few calls. None waits for the one before. */
   burst(): void {
-    const { prng } = this.#world
-    const kinds = this.#activities.filter((activity) => activity !== "lock")
+    const { prng } = this.world
+    const kinds = this.activities.filter((activity) => activity !== "lock")
     let kind = prng.pick(kinds)
     for (let left = prng.between(1, 4); left > 0; left--) {
       if (prng.chance(0.2)) kind = prng.pick(kinds)
-      this.#start(kind === "note" ? this.#write() : kind === "pay" ? this.#pay() : this.#useQueue())
+      this.start(kind === "note" ? this.write() : kind === "pay" ? this.pay() : this.useQueue())
     }
   }
 
@@ -107,73 +107,73 @@ export class User {
   probe(isDisturbed: boolean): void {
     // A refusal stands until the client's next attempt to connect. A write on a connection that was just cut is lost,
     // and one behind a backoff of TCP may take longer than the shortest timeout.
-    const hasJustWoken = this.host.wokeMillis > this.#world.sim.elapsedMillis - 100
-    const write = Effect.delay(this.#write(), this.wasRefused || isDisturbed || hasJustWoken ? 600 : 0)
+    const hasJustWoken = this.host.wokeMillis > this.world.sim.elapsedMillis - 100
+    const write = Effect.delay(this.write(), this.wasRefused || isDisturbed || hasJustWoken ? 600 : 0)
     const written = Effect.map(write, ({ op, outcome }) => {
-      if (outcome !== "ok") this.#world.violate(`progress: ${op} has ended with ${outcome} after all faults had healed`)
+      if (outcome !== "ok") this.world.violate(`progress: ${op} has ended with ${outcome} after all faults had healed`)
     })
-    this.#start(written)
+    this.start(written)
   }
 
-  #start(work: Work): void {
+  private start(work: Work): void {
     this.pending++
     const ended = Effect.sync(() => this.pending--)
-    this.#fork(Effect.ensuring(work, ended))
+    this.fork(Effect.ensuring(work, ended))
   }
 
-  #repeat(work: Work, maxPauseMillis: number): void {
+  private repeat(work: Work, maxPauseMillis: number): void {
     const round = Effect.suspend(() => {
       this.pending++
       return Effect.map(this.isActive ? work : Effect.void, () => this.pending--)
     })
-    const pause = Effect.suspend(() => Effect.sleep(this.#world.prng.between(1, maxPauseMillis)))
-    this.#fork(Effect.repeat(Effect.andThen(pause, round), { while: () => this.isActive }))
+    const pause = Effect.suspend(() => Effect.sleep(this.world.prng.between(1, maxPauseMillis)))
+    this.fork(Effect.repeat(Effect.andThen(pause, round), { while: () => this.isActive }))
   }
 
-  #name(kind: string): string {
-    return `${this.host.name}.${kind}${++this.#count};`
+  private name(kind: string): string {
+    return `${this.host.name}.${kind}${++this.count};`
   }
 
   /** Reports an end that no fault explains. */
-  #judge(what: string, outcome: string, also?: string): void {
+  private judge(what: string, outcome: string, also?: string): void {
     if (!(expected.has(outcome) || outcome === also) || (outcome === "Denied" && !this.wasRefused))
-      this.#world.violate(`outcome: ${what} has ended with ${outcome}`)
+      this.world.violate(`outcome: ${what} has ended with ${outcome}`)
   }
 
-  #call(member: string, op: string, send: Work, hold?: Hold): Effect.Effect<Call, never, Remote> {
+  private call(member: string, op: string, send: Work, hold?: Hold): Effect.Effect<Call, never, Remote> {
     return Effect.suspend(() => {
-      const { calls } = this.#ledger
+      const { calls } = this.ledger
       const call: Call = { op, pipeline: `${this.host.name} ${member}`, number: calls.length, hold }
       calls.push(call)
-      this.#world.trace(`call ${op}`)
+      this.world.trace(`call ${op}`)
       const recorded = Effect.onExit(send, (exit) =>
         Effect.sync(() => {
           call.outcome = outcomeOf(exit)
-          call.endVersion = this.#version()
+          call.endVersion = this.version()
           if (Exit.isSuccess(exit)) call.result = exit.value
           const more = Exit.isSuccess(exit) ? exit.value : Cause.squash(exit.cause)
-          this.#world.note(`call: ${call.outcome}`, `${op} ${more ?? ""}`)
-          this.#judge(op, call.outcome, "Overdrawn")
+          this.world.note(`call: ${call.outcome}`, `${op} ${more ?? ""}`)
+          this.judge(op, call.outcome, "Overdrawn")
         })
       )
       return Effect.as(Effect.ignore(recorded), call)
     })
   }
 
-  #write(): Effect.Effect<Call, never, Remote> {
-    const op = this.#name("note")
+  private write(): Effect.Effect<Call, never, Remote> {
+    const op = this.name("note")
     const entry = { op, balance: 0 }
     const swap = Effect.map(remote.note.getAndSet(entry), (before) => before.op)
-    return this.#call("note", op, this.#world.prng.chance(0.5) ? swap : remote.note.set(entry))
+    return this.call("note", op, this.world.prng.chance(0.5) ? swap : remote.note.set(entry))
   }
 
   /** Half of the payments have a key. These are repeated until their outcome is known, and sometimes after that. */
-  #pay(): Work {
-    const world = this.#world
-    const op = this.#name("pay")
+  private pay(): Work {
+    const world = this.world
+    const op = this.name("pay")
     const payload = { op, amount: world.prng.between(-12, 10) }
-    if (world.prng.chance(0.5)) return this.#call("pay", op, remote.pay(payload))
-    const pay = this.#call("pay", op, remote.pay(payload, { idempotencyKey: op }))
+    if (world.prng.chance(0.5)) return this.call("pay", op, remote.pay(payload))
+    const pay = this.call("pay", op, remote.pay(payload, { idempotencyKey: op }))
     return Effect.gen(function* () {
       for (let tries = 0; tries < 4; tries++) {
         const { outcome } = yield* pay
@@ -184,50 +184,49 @@ export class User {
     })
   }
 
-  #useQueue(): Work {
-    const { prng } = this.#world
+  private useQueue(): Work {
+    const { prng } = this.world
     if (prng.chance(0.65)) {
-      const op = this.#name("offer")
-      return this.#call("inbox", op, remote.inbox.offer(op))
+      const op = this.name("offer")
+      return this.call("inbox", op, remote.inbox.offer(op))
     }
-    const poll = this.#call("inbox", this.#name("poll"), Effect.map(remote.inbox.poll, Option.getOrUndefined))
+    const poll = this.call("inbox", this.name("poll"), Effect.map(remote.inbox.poll, Option.getOrUndefined))
     return prng.chance(0.5) ? poll : Effect.timeoutOption(poll, prng.between(1, 12))
   }
 
   /** A holder may still run beside the next one only if it has stood still, or if the server has ended its session. */
-  #mayOverlap(): boolean {
-    const since = this.#world.sim.elapsedMillis - leaseMillis
+  private mayOverlap(): boolean {
+    const since = this.world.sim.elapsedMillis - leaseMillis
     return !this.host.isRunning || this.host.wokeMillis > since || this.rightsMillis > since
   }
 
-  #holding(of: string, rank: number, work: (hold: Hold) => Work): Work {
+  private holding(of: string, rank: number, work: (hold: Hold) => Work): Work {
     return Effect.suspend(() => {
-      const world = this.#world
-      const hold: Hold = { host: this.host, of, rank, version: this.#version() }
-      for (const [other, user] of this.#running) {
+      const world = this.world
+      const hold: Hold = { host: this.host, of, rank, version: this.version() }
+      for (const [other, user] of this.running) {
         if (other.of !== of) continue
-        if (user.#mayOverlap() || this.#mayOverlap())
-          world.note("holder: replaced while it stood still", other.host.name)
+        if (user.mayOverlap() || this.mayOverlap()) world.note("holder: replaced while it stood still", other.host.name)
         else world.violate(`holder: ${other.host.name} still runs while ${this.host.name} has ${of}`)
       }
-      this.#ledger.holds.push(hold)
-      this.#running.set(hold, this)
+      this.ledger.holds.push(hold)
+      this.running.set(hold, this)
       world.note(of === "lock" ? "holder: got the lock" : "holder: got an item", `${this.host.name} ${of} ${rank}`)
       return Effect.onExit(work(hold), (exit) =>
         Effect.sync(() => {
           hold.outcome = Exit.isSuccess(exit) ? "succeeded" : "failed"
-          this.#running.delete(hold)
+          this.running.delete(hold)
           world.trace(`${this.host.name} leaves ${of}: ${Exit.hasInterrupts(exit) ? "interrupted" : hold.outcome}`)
         })
       )
     })
   }
 
-  readonly #holdLock: Work = Effect.suspend(() => {
-    const { prng } = this.#world
+  private readonly holdLock: Work = Effect.suspend(() => {
+    const { prng } = this.world
     const write = (hold: Hold) => {
-      const op = this.#name("guarded")
-      const written = this.#call("guarded", op, remote.guarded.set({ op, balance: 0 }), hold)
+      const op = this.name("guarded")
+      const written = this.call("guarded", op, remote.guarded.set({ op, balance: 0 }), hold)
       return Effect.andThen(written, Effect.sleep(prng.between(1, 600)))
     }
     const work = (hold: Hold) =>
@@ -236,33 +235,33 @@ export class User {
         { while: () => this.isActive && prng.chance(0.75) }
       )
     const held = Effect.flatMap(remote.locks.write("/a").scoped, ({ guard, token }) =>
-      guard(this.#holding("lock", token, work))
+      guard(this.holding("lock", token, work))
     )
     return Effect.map(Effect.exit(Effect.scoped(held)), (exit) => {
-      this.#world.note(`lock: ${outcomeOf(exit)}`, this.host.name)
-      this.#judge(`the lock of ${this.host.name}`, outcomeOf(exit), "LockLost")
+      this.world.note(`lock: ${outcomeOf(exit)}`, this.host.name)
+      this.judge(`the lock of ${this.host.name}`, outcomeOf(exit), "LockLost")
     })
   })
 
   /** A handler fails now and then. A wait for an item ends after some time. */
-  readonly #handleItem: Work = Effect.suspend(() => {
-    const { prng } = this.#world
+  private readonly handleItem: Work = Effect.suspend(() => {
+    const { prng } = this.world
     const work = () =>
       Effect.delay(prng.chance(0.3) ? Effect.fail({ _tag: "Failed" }) : Effect.void, prng.between(1, 600))
-    const handled = remote.inbox.process((item, { deliveries }) => this.#holding(item, deliveries, work))
+    const handled = remote.inbox.process((item, { deliveries }) => this.holding(item, deliveries, work))
     return Effect.map(Effect.exit(Effect.timeoutOption(handled, prng.between(300, 2000))), (exit) =>
-      this.#judge(`a handler of ${this.host.name}`, outcomeOf(exit), "Failed")
+      this.judge(`a handler of ${this.host.name}`, outcomeOf(exit), "Failed")
     )
   })
 
   /** A stream that has begun outlasts every outage. So it may end only with `Denied`, or before the server has opened it. */
-  #keepOpen(name: string, consume: Work): void {
+  private keepOpen(name: string, consume: Work): void {
     let isFirst = true
     const ended = (exit: Exit.Exit<unknown, unknown>) => {
       const outcome = outcomeOf(exit)
-      this.#world.note(`stream: ${outcome}`, `${name} at ${this.host.name}`)
+      this.world.note(`stream: ${outcome}`, `${name} at ${this.host.name}`)
       if (outcome === "Denied" ? !this.wasRefused : isFirst || outcome !== "Unavailable")
-        this.#world.violate(`stream: ${name} at ${this.host.name} has ended with ${outcome}`)
+        this.world.violate(`stream: ${name} at ${this.host.name} has ended with ${outcome}`)
       isFirst = false
       if (!this.followsAgain) this.following--
       return this.followsAgain
@@ -271,13 +270,13 @@ export class User {
       ended(exit) ? Effect.delay(again, 700) : Effect.void
     )
     this.following++
-    this.#fork(again)
+    this.fork(again)
   }
 
-  #follow(cell: "note" | "guarded"): void {
+  private follow(cell: "note" | "guarded"): void {
     const following: Following = { client: this.host.name, cell, seen: [] }
-    this.#ledger.streams.push(following)
-    const start = this.#version()
+    this.ledger.streams.push(following)
+    const start = this.version()
     let from: Options["from"]
     const consume = Effect.suspend(() => {
       const changes = remote[cell].changes({ from })
@@ -287,27 +286,27 @@ export class User {
           if (change._tag === "Gap") {
             following.seen.push(change)
             from = change.to
-            return this.#world.note("stream: gap", `${cell} at ${this.host.name}, ${change.from} to ${change.to}`)
+            return this.world.note("stream: gap", `${cell} at ${this.host.name}, ${change.from} to ${change.to}`)
           }
           const { index, origin, version } = change
           const entry = "value" in change ? change.value : { op: change._tag, balance: 0 }
           following.seen.push({ ...entry, version, after: "" })
           from = { index, origin, version }
-          this.#world.note("stream: change")
+          this.world.note("stream: change")
         })
       )
     })
-    this.#keepOpen(cell, consume)
+    this.keepOpen(cell, consume)
   }
 
-  #watchPayments(): void {
+  private watchPayments(): void {
     const shown: Array<string> = []
-    this.#ledger.queries.set(this.host.name, shown)
+    this.ledger.queries.set(this.host.name, shown)
     const show = ({ op }: { readonly op: string }) =>
       Effect.sync(() => {
         shown.push(op)
-        return this.#world.note("stream: result of a query")
+        return this.world.note("stream: result of a query")
       })
-    this.#keepOpen("the query", Stream.runForEach(remote.lastPayment.live({}), show))
+    this.keepOpen("the query", Stream.runForEach(remote.lastPayment.live({}), show))
   }
 }

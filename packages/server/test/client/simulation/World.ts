@@ -14,16 +14,16 @@ export class World {
   readonly violations: Array<string> = []
   /** While this is set, nothing is lost, late or doubled. */
   isCalm = true
-  readonly #context: Context.Context<never>
+  private readonly context: Context.Context<never>
 
   constructor(sim: Sim, prng: Prng, context: Context.Context<never>) {
     this.sim = sim
     this.prng = prng
-    this.#context = context
+    this.context = context
   }
 
   addHost(name: string): Host {
-    const host = new Host(this.sim, this.#context, name, this.prng.uint32())
+    const host = new Host(this.sim, this.context, name, this.prng.uint32())
     this.hosts.push(host)
     return host
   }

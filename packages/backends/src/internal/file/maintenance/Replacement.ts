@@ -21,20 +21,20 @@ export class Replacement {
   /** The path of the new store until it is complete. */
   readonly part: string
   /** The path of the old store. A link to it stays a link. */
-  readonly #file: string
+  private readonly file: string
 
   /** Creates an empty file. It gets `mode` if there is no old store. Throws if a process has the old store open. */
   constructor(path: string, mode?: number) {
-    this.#file = locate(path)
-    this.part = this.#file + newPartEnd()
-    refuseInUse(this.#file)
-    removeAbandoned(this.#file)
-    createPrivate(this.part, fs.existsSync(this.#file) ? undefined : mode)
+    this.file = locate(path)
+    this.part = this.file + newPartEnd()
+    refuseInUse(this.file)
+    removeAbandoned(this.file)
+    createPrivate(this.part, fs.existsSync(this.file) ? undefined : mode)
   }
 
   /** Returns the version of the old store, if there is one that can be read. Throws if a process has it open. */
   lostVersion(): Version | undefined {
-    const file = this.#file
+    const file = this.file
     if (!fs.existsSync(file)) return undefined
     refuseInUse(file)
     let db: DatabaseSync | undefined
@@ -64,13 +64,13 @@ export class Replacement {
   finish(): void {
     const { part } = this
     if (fs.existsSync(`${part}-wal`)) {
-      const message = `The new store for ${this.#file} could not be written completely. Nothing was changed. Check that the disk has space.`
+      const message = `The new store for ${this.file} could not be written completely. Nothing was changed. Check that the disk has space.`
       throw unavailable(message)
     }
     syncFile(part)
-    refuseInUse(this.#file)
-    likeOriginal(part, this.#file)
-    replaceFile(part, this.#file)
+    refuseInUse(this.file)
+    likeOriginal(part, this.file)
+    replaceFile(part, this.file)
   }
 
   /** Removes what is left of the new store. */

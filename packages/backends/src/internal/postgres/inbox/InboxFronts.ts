@@ -45,30 +45,30 @@ const isInbox = ({ end, start }: Range): boolean =>
 
 export class InboxFronts {
   /** Asks the server for the watermark. */
-  readonly #ask: Effect.Effect<void>
+  private readonly ask: Effect.Effect<void>
   /** By the start of the range. */
-  readonly #gaps = new Map<Key, Gap>()
-  #clearedMillis = performance.now()
-  #epoch = -1
-  #watermark: Watermark | undefined
+  private readonly gaps = new Map<Key, Gap>()
+  private clearedMillis = performance.now()
+  private epoch = -1
+  private watermark: Watermark | undefined
   /** The last renewal, and the rows that were read since. */
-  #renewed: { readonly version: Version; readonly millis: number; rows: number } | undefined
-  #version: Version = -1
+  private renewed: { readonly version: Version; readonly millis: number; rows: number } | undefined
+  private version: Version = -1
 
   /** `schema` is quoted. */
   constructor(server: Server, schema: string, namespace: string) {
     // The read beside this call reports an error that lasts.
-    this.#ask = Effect.suspend(() =>
+    this.ask = Effect.suspend(() =>
       server.query<Watermark>(`select * from ${schema}.inbox_watermark($1)`, [namespace])
     ).pipe(
-      Effect.map(({ rows }) => void (this.#watermark = rows[0])),
+      Effect.map(({ rows }) => void (this.watermark = rows[0])),
       Effect.ignore
     )
   }
 
   /** Returns the parts of a range that may have keys, in the order in which it is read. */
   readonly partsOf = (range: Range): ReadonlyArray<Range> => {
-    const gap = isInbox(range) ? this.#gaps.get(range.start) : undefined
+    const gap = isInbox(range) ? this.gaps.get(range.start) : undefined
     if (gap === undefined) return [range]
     const parts = [
       { ...range, end: gap.start },
@@ -83,53 +83,53 @@ export class InboxFronts {
     send: (request: ReadRequest) => Effect.Effect<Reply, StoreError>
   ): Effect.Effect<Reply, StoreError> {
     if (!request.ranges.some(isInbox)) return send(request)
-    const [watermark, epoch] = [this.#watermark, this.#epoch]
-    if (performance.now() - this.#clearedMillis > gapMillis) this.#clear()
+    const [watermark, epoch] = [this.watermark, this.epoch]
+    if (performance.now() - this.clearedMillis > gapMillis) this.clear()
     const parts = request.ranges.map(this.partsOf)
     const read = Effect.flatMap(send({ ...request, ranges: parts.flat() }), (reply) => {
-      if (epochOf(reply.version) !== this.#epoch) this.#clear()
-      this.#epoch = epochOf(reply.version)
-      this.#version = reply.version
+      if (epochOf(reply.version) !== this.epoch) this.clear()
+      this.epoch = epochOf(reply.version)
+      this.version = reply.version
       // Relayed rows may be back in a new epoch.
-      if (this.#epoch !== epoch && reply.ranges.length > parts.length) return this.read(request, send)
+      if (this.epoch !== epoch && reply.ranges.length > parts.length) return this.read(request, send)
       let next = 0
       const ranges = request.ranges.map((range, i) => {
         const found = parts[i]!.flatMap(() => reply.ranges[next++]!).slice(0, range.limit)
-        if (isInbox(range)) this.#learn(range, found, watermark)
+        if (isInbox(range)) this.learn(range, found, watermark)
         return found
       })
       return Effect.succeed({ ...reply, ranges })
     })
-    if (!this.#isRenewalDue()) return read
-    this.#renewed = undefined
-    return Effect.zipWith(read, this.#ask, (reply) => reply, { concurrent: true })
+    if (!this.isRenewalDue()) return read
+    this.renewed = undefined
+    return Effect.zipWith(read, this.ask, (reply) => reply, { concurrent: true })
   }
 
-  #clear(): void {
-    this.#gaps.clear()
-    this.#clearedMillis = performance.now()
+  private clear(): void {
+    this.gaps.clear()
+    this.clearedMillis = performance.now()
   }
 
-  #isRenewalDue(): boolean {
-    if (this.#renewed === undefined) return false
-    const { millis, rows, version } = this.#renewed
+  private isRenewalDue(): boolean {
+    if (this.renewed === undefined) return false
+    const { millis, rows, version } = this.renewed
     return (
       rows >= renewal.rows ||
-      (this.#version - version >= renewal.commits && performance.now() - millis >= renewal.millis)
+      (this.version - version >= renewal.commits && performance.now() - millis >= renewal.millis)
     )
   }
 
   /** Sets the gap of an inbox from the rows that a read has found. `watermark` was known before the read was sent. */
-  #learn({ limit, reverse, start }: Range, found: ReadonlyArray<Entry>, watermark: Watermark | undefined): void {
-    this.#renewed ??= { version: this.#version, millis: performance.now(), rows: 0 }
-    this.#renewed.rows += found.length
-    if (watermark === undefined || epochOf(watermark.epoch_version) !== this.#epoch || reverse === true || limit === 0)
+  private learn({ limit, reverse, start }: Range, found: ReadonlyArray<Entry>, watermark: Watermark | undefined): void {
+    this.renewed ??= { version: this.version, millis: performance.now(), rows: 0 }
+    this.renewed.rows += found.length
+    if (watermark === undefined || epochOf(watermark.epoch_version) !== this.epoch || reverse === true || limit === 0)
       return
     const [low, first] = [start + encodePart(watermark.low_position), found[0]?.key]
     const gap = {
       start: start + encodePart(watermark.epoch_position),
       end: first !== undefined && first < low ? first : low
     }
-    if (gap.start < gap.end) this.#gaps.set(start, gap)
+    if (gap.start < gap.end) this.gaps.set(start, gap)
   }
 }

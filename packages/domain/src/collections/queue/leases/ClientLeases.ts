@@ -42,25 +42,25 @@ interface Found<H> {
 }
 
 export class ClientLeases<H extends LeasedItem, B> {
-  readonly #of: Leasable<H, B>
-  readonly #prefix: Key
+  private readonly of: Leasable<H, B>
+  private readonly prefix: Key
 
   constructor(of: Leasable<H, B>) {
-    this.#of = of
-    this.#prefix = encodePart("lease") + encodePart(of.provider.base.name)
+    this.of = of
+    this.prefix = encodePart("lease") + encodePart(of.provider.base.name)
   }
 
-  #find(tx: TxView, session: Sessions.Session, stamp: Key | undefined): Found<H> | undefined {
+  private find(tx: TxView, session: Sessions.Session, stamp: Key | undefined): Found<H> | undefined {
     if (stamp === undefined) return undefined
-    const slot = this.#prefix + stamp
+    const slot = this.prefix + stamp
     const cell = Sessions.cleanupAt(tx, session, slot)
-    return cell?.kind === "remove" ? { slot, held: this.#of.heldAt(tx, cell.nonce!, session) } : undefined
+    return cell?.kind === "remove" ? { slot, held: this.of.heldAt(tx, cell.nonce!, session) } : undefined
   }
 
-  #transact<A, E>(
+  private transact<A, E>(
     body: (session: Sessions.Session) => Effect.Effect<A, E, any>
   ): Effect.Effect<A, E | StoreError, any> {
-    const { name, store } = this.#of.provider.base
+    const { name, store } = this.of.provider.base
     return Effect.flatMap(ClientSessions.current(store), (session) =>
       transactWith(body(session), { store, label: name })
     )
@@ -71,19 +71,19 @@ export class ClientLeases<H extends LeasedItem, B> {
    * the request or the session has ended, or if the item no longer belongs to the request.
    */
   take(id: ClientRequests.RequestId): Effect.Effect<Option.Option<H>, StoreError, any> {
-    const { handlers, provider, referenceOf } = this.#of
+    const { handlers, provider, referenceOf } = this.of
     const taken = Effect.flatMap(ClientSessions.current(provider.base.store), (session) =>
       provider.base.operation("lease", (tx) => {
         tx.prefetch([session.existsKey, ...(provider.keys ?? [])], [ClientRequests.rangeOf(session, id)])
         if (!Sessions.exists(tx, session)) return { ended: session }
         const earlier = ClientRequests.find(tx, session, id)
-        if (earlier !== undefined) return earlier === "late" ? undefined : this.#find(tx, session, earlier.stamp)?.held
+        if (earlier !== undefined) return earlier === "late" ? undefined : this.find(tx, session, earlier.stamp)?.held
         const [item] = provider.take(tx, 1, session)
         if ("unreadable" in item! || "isPrepared" in item!) return item
         const index = tx.nextIndex()
         ClientRequests.record(tx, session, id, index)
         const cell = cleanupValue({ kind: "remove", keys: [], nonce: referenceOf(item!) })
-        tx.append(cleanupPrefix(session.id) + this.#prefix, index, "", cell)
+        tx.append(cleanupPrefix(session.id) + this.prefix, index, "", cell)
         return item
       })
     )
@@ -100,21 +100,21 @@ export class ClientLeases<H extends LeasedItem, B> {
    * `false` if the item did not belong to the lease any more. Idempotent.
    */
   end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {
-    return this.#endBy(this.#of.end, id, exit)
+    return this.endBy(this.of.end, id, exit)
   }
 
-  #endBy(
+  private endBy(
     end: Leasable<H, B>["end"],
     id: ClientRequests.RequestId,
     exit: Exit.Exit<B, unknown> | undefined
   ): Effect.Effect<boolean, StoreError, any> {
-    const { provider } = this.#of
-    return this.#transact((session) => {
+    const { provider } = this.of
+    return this.transact((session) => {
       const ending = provider.base.operation("lease.end", (tx) => {
         if (!Sessions.exists(tx, session)) return false
-        const found = this.#find(tx, session, ClientRequests.end(tx, session, id))
+        const found = this.find(tx, session, ClientRequests.end(tx, session, id))
         if (found !== undefined) Sessions.dropCleanup(tx, session, found.slot)
-        if (found?.held !== undefined && exit !== undefined) this.#of.onEnd?.(tx, found.held, exit)
+        if (found?.held !== undefined && exit !== undefined) this.of.onEnd?.(tx, found.held, exit)
         return found === undefined || (found.held ?? false)
       })
       return Effect.flatMap(ending, (held) => {
@@ -135,14 +135,14 @@ export class ClientLeases<H extends LeasedItem, B> {
   acknowledge(
     id: ClientRequests.RequestId,
     result: B,
-    end: Leasable<H, B>["end"] = this.#of.end
+    end: Leasable<H, B>["end"] = this.of.end
   ): Effect.Effect<boolean, StoreError, any> {
-    return this.#transact((session) => {
-      const isIntact = this.#of.provider.base.operation(
+    return this.transact((session) => {
+      const isIntact = this.of.provider.base.operation(
         "lease.acknowledge",
         (tx) => Sessions.exists(tx, session) && !session.isOutdated()
       )
-      return Effect.tap(this.#endBy(end, id, Exit.succeed(result)), (isOurs) =>
+      return Effect.tap(this.endBy(end, id, Exit.succeed(result)), (isOurs) =>
         isOurs ? Effect.void : Effect.filterOrFail(isIntact, identity, () => ClientSessions.ended())
       )
     })
@@ -157,18 +157,18 @@ export class ClientLeases<H extends LeasedItem, B> {
     id: ClientRequests.RequestId,
     step: (held: H) => Effect.Effect<C, E, any>
   ): Effect.Effect<Option.Option<C>, E | StoreError, any> {
-    const { base } = this.#of.provider
-    return this.#transact((session) => {
+    const { base } = this.of.provider
+    return this.transact((session) => {
       const find = (tx: TxView) => {
         const request = Sessions.exists(tx, session) ? ClientRequests.find(tx, session, id) : undefined
-        return typeof request === "object" ? this.#find(tx, session, request.stamp) : undefined
+        return typeof request === "object" ? this.find(tx, session, request.stamp) : undefined
       }
       const forgetIfEnded = (before: H) =>
         base.operation("lease.use", (tx) => {
           const { held, slot } = find(tx)!
           if (held !== undefined) return
           Sessions.dropCleanup(tx, session, slot)
-          this.#of.onEnd?.(tx, before, Exit.void)
+          this.of.onEnd?.(tx, before, Exit.void)
         })
       return Effect.flatMap(base.operation("lease.use", find), (found) =>
         found?.held === undefined

@@ -148,15 +148,15 @@ const unreadableIntervalMillis = 10_000
 
 /** Runs handlers with the items of one queue. */
 export class LeasedHandlers<H extends LeasedItem> {
-  readonly #provider: ItemProvider<H>
-  readonly #groupTakes: GroupTakes<TakeAnswer<H>>
+  private readonly provider: ItemProvider<H>
+  private readonly groupTakes: GroupTakes<TakeAnswer<H>>
 
   /** When this process last warned about an item that it cannot read. */
-  #warnedMillis = Number.NEGATIVE_INFINITY
+  private warnedMillis = Number.NEGATIVE_INFINITY
 
   constructor(provider: ItemProvider<H>) {
-    this.#provider = provider
-    this.#groupTakes = new GroupTakes(provider.base, sourceOf(provider))
+    this.provider = provider
+    this.groupTakes = new GroupTakes(provider.base, sourceOf(provider))
   }
 
   /** Takes one item under the session of this process. Waits for one. */
@@ -164,7 +164,7 @@ export class LeasedHandlers<H extends LeasedItem> {
     const refused =
       refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead) ?? refuseInWorkflow(fiber, "a leased item")
     if (refused !== undefined) return refused
-    return Effect.flatMap(patiently(this.#provider.base.store, this.#groupTakes.takeOne), (taken) => {
+    return Effect.flatMap(patiently(this.provider.base.store, this.groupTakes.takeOne), (taken) => {
       if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
       // The outcome of the take may have come after the lease. The end of the session then requeues the item.
       return taken.session.isLost() ? this.take : Effect.succeed(taken)
@@ -176,15 +176,15 @@ export class LeasedHandlers<H extends LeasedItem> {
    * again.
    */
   handleMissing(taken: Unreadable | Prepared | SessionEnded): Effect.Effect<void, StoreError, any> {
-    const { base, label } = this.#provider
+    const { base, label } = this.provider
     if ("isPrepared" in taken) return Effect.void
     // The session has ended. `renew` makes the next take use a new session, unless another fiber has replaced it
     // already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
     return Effect.flatMap(Effect.all([Clock.Clock, base.store]), ([clock, { engine }]) => {
       const now = monotonicMillis(clock)
-      if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
-      this.#warnedMillis = now
+      if (now - this.warnedMillis < unreadableIntervalMillis) return Effect.void
+      this.warnedMillis = now
       engine.reporter?.tally("unreadable", base.name).call(Cause.die(taken.why))
       return Effect.logWarning(
         `${label}: this process cannot read ${taken.unreadable}, and perhaps others, and leaves them for a process that can. ${taken.why}`
@@ -208,7 +208,7 @@ export class LeasedHandlers<H extends LeasedItem> {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
         Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
-            Effect.flatMap(this.#finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
+            Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
               const refusal = refusalOf?.(held)
               return refusal === undefined ? (isOver ? exit : next) : Effect.fail(refusal)
             })
@@ -224,9 +224,9 @@ export class LeasedHandlers<H extends LeasedItem> {
     return Effect.uninterruptibleMask((restore) =>
       Effect.tap(restore(this.take), (held) =>
         Effect.addFinalizer((exit) => {
-          const finished = this.#finish(held, exit, end, restore)
+          const finished = this.finish(held, exit, end, restore)
           return Exit.isSuccess(exit)
-            ? failUnlessGone(finished, `${this.#provider.label}: ${held.label}`)
+            ? failUnlessGone(finished, `${this.provider.label}: ${held.label}`)
             : Effect.ignore(finished)
         })
       )
@@ -234,15 +234,15 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /** Like `end`. But a success tells the caller that the item is gone, so this waits until the store has confirmed that. */
-  #finish<B, E>(
+  private finish<B, E>(
     held: H,
     exit: Exit.Exit<B, E>,
     end: EndDelivery<H, B, E>,
     restore: (wait: Effect.Effect<boolean, StoreError, any>) => typeof wait
   ): Effect.Effect<boolean, StoreError, any> {
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
-    return Effect.flatMap(releaseAndConfirm(this.#provider.base.store, end(held, exit), restore), (isOurs) =>
-      isOurs ? Effect.succeed(true) : restore(this.#warnOfLostItem(held))
+    return Effect.flatMap(releaseAndConfirm(this.provider.base.store, end(held, exit), restore), (isOurs) =>
+      isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held))
     )
   }
 
@@ -255,13 +255,13 @@ export class LeasedHandlers<H extends LeasedItem> {
    */
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
-      return Effect.as(this.#warnOfLostItem(held), false)
+      return Effect.as(this.warnOfLostItem(held), false)
     let isOurs = true
     const ending = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
-    return Effect.flatMap(releaseInBackground(this.#provider.base.store, ending), () =>
+    return Effect.flatMap(releaseInBackground(this.provider.base.store, ending), () =>
       isOurs
         ? Effect.succeed(true)
-        : Effect.map(this.#warnOfLostItem(held), (isRemoved) => isRemoved || Exit.isFailure(exit))
+        : Effect.map(this.warnOfLostItem(held), (isRemoved) => isRemoved || Exit.isFailure(exit))
     )
   }
 
@@ -269,13 +269,13 @@ export class LeasedHandlers<H extends LeasedItem> {
    * Warns that an item no longer belonged to its handler when the handler ended. Returns `true` if the item was removed
    * meanwhile, and `false` if it will be delivered again.
    */
-  #warnOfLostItem({ label, session, sinceMillis }: H): Effect.Effect<boolean, StoreError, any> {
+  private warnOfLostItem({ label, session, sinceMillis }: H): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const { base } = this.#provider
+      const { base } = this.provider
       const { engine }: StoreShape = yield* base.store
       if (engine.isClosing) {
         yield* Effect.logWarning(
-          `${this.#provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
+          `${this.provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
         )
         return false
       }
@@ -289,20 +289,20 @@ export class LeasedHandlers<H extends LeasedItem> {
         ))
       ) {
         yield* Effect.logWarning(
-          `${this.#provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`
+          `${this.provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`
         )
         return true
       }
       if (session.isOutdated()) {
         yield* Effect.logWarning(
-          `${this.#provider.label}: the store began a new epoch while the handler of ${label} ran, as after a move, a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
+          `${this.provider.label}: the store began a new epoch while the handler of ${label} ran, as after a move, a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
         )
         return false
       }
       const millis = (yield* base.now) - sinceMillis
       const blockedMillis = Math.round(yield* session.longestBlock)
       yield* Effect.logWarning(
-        `${this.#provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
+        `${this.provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
           `What it did is not acknowledged, and ${label} will be delivered again. ` +
           (blockedMillis > session.leaseMillis / 4
             ? `The event loop of this process was blocked for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`

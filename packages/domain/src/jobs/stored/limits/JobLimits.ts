@@ -24,18 +24,18 @@ const isAny = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.
 export class JobLimits {
   /** Key of the cell with the pause, the hold and the limits of `setLimits` (`controls.ts`). Every take reads it. */
   readonly controls: Key
-  readonly #options: StartLimits
-  readonly #activePrefix: Key
-  readonly #startTimes: Key
+  private readonly options: StartLimits
+  private readonly activePrefix: Key
+  private readonly startTimes: Key
   /** Key of the counter of the starts that were recorded for the rate limit. */
-  readonly #startCount: Key
+  private readonly startCount: Key
 
   constructor(name: string, active: Key, options: StartLimits) {
     this.controls = controlsKey(name)
-    this.#options = options
-    this.#activePrefix = active
-    this.#startTimes = encode([name, null, "start"])
-    this.#startCount = encode([name, null, "starts"])
+    this.options = options
+    this.activePrefix = active
+    this.startTimes = encode([name, null, "start"])
+    this.startCount = encode([name, null, "starts"])
   }
 
   /**
@@ -43,7 +43,7 @@ export class JobLimits {
    * hold, it wakes when the hold ends.
    */
   current(tx: TxView): StartLimits {
-    const options = this.#options
+    const options = this.options
     if (tx.get(this.controls) === undefined) return options
     const {
       heldUntilMillis,
@@ -64,7 +64,7 @@ export class JobLimits {
   /** Whether `maxActive` jobs are active. They stay out of the read set. */
   isFull(tx: TxView): boolean {
     const { maxActive: limit } = this.current(tx)
-    const start = this.#activePrefix
+    const start = this.activePrefix
     return limit < Number.POSITIVE_INFINITY && tx.peek({ start, end: prefixEnd(start), limit }).length === limit
   }
 
@@ -78,17 +78,17 @@ export class JobLimits {
     let allowed = count
     if (maxActive < Number.POSITIVE_INFINITY) {
       const active = tx.range({
-        start: this.#activePrefix,
-        end: prefixEnd(this.#activePrefix),
+        start: this.activePrefix,
+        end: prefixEnd(this.activePrefix),
         limit: maxActive
       }).length
       allowed = Math.min(count, maxActive - active)
     }
     if (rate === undefined) return allowed
-    const oldest = tx.counter(this.#startCount) - rate.max
-    const keys = Array.from({ length: Math.min(allowed, rate.max) }, (_, i) => this.#startTimeKey(oldest + i))
-    tx.prefetch([...keys, this.#startTimeKey(oldest + rate.max - 1)], [])
-    const now = this.#now(tx)
+    const oldest = tx.counter(this.startCount) - rate.max
+    const keys = Array.from({ length: Math.min(allowed, rate.max) }, (_, i) => this.startTimeKey(oldest + i))
+    tx.prefetch([...keys, this.startTimeKey(oldest + rate.max - 1)], [])
+    const now = this.now(tx)
     for (const [i, key] of keys.entries()) {
       const last = tx.get(key)
       const sinceMillis = last === undefined ? Number.POSITIVE_INFINITY : now - toCounter(last)!
@@ -104,13 +104,13 @@ export class JobLimits {
     const { rate } = this.current(tx)
     const starts = rate === undefined ? 0 : count()
     if (starts === 0) return
-    const started = tx.counter(this.#startCount)
-    const now = this.#now(tx)
+    const started = tx.counter(this.startCount)
+    const now = this.now(tx)
     for (let number = started; number < started + starts; number++) {
-      tx.delete(this.#startTimeKey(number - rate!.max))
-      tx.set(this.#startTimeKey(number), fromCounter(now))
+      tx.delete(this.startTimeKey(number - rate!.max))
+      tx.set(this.startTimeKey(number), fromCounter(now))
     }
-    tx.add(this.#startCount, starts)
+    tx.add(this.startCount, starts)
   }
 
   /**
@@ -118,16 +118,16 @@ export class JobLimits {
    * before it has stored more times than the new limit will ever delete.
    */
   forgetStarts(tx: TxView, max: number): void {
-    tx.deleteRange(this.#startTimes, this.#startTimeKey(tx.counter(this.#startCount) - max))
+    tx.deleteRange(this.startTimes, this.startTimeKey(tx.counter(this.startCount) - max))
   }
 
   /** Returns the time by which the rate limit counts. */
-  #now(tx: TxView): number {
-    const newest = tx.get(this.#startTimeKey(tx.counter(this.#startCount) - 1))
-    return nowMillisAfter(tx, this.#startCount, newest && toCounter(newest))
+  private now(tx: TxView): number {
+    const newest = tx.get(this.startTimeKey(tx.counter(this.startCount) - 1))
+    return nowMillisAfter(tx, this.startCount, newest && toCounter(newest))
   }
 
-  #startTimeKey(number: number): Key {
-    return this.#startTimes + encodePart(number)
+  private startTimeKey(number: number): Key {
+    return this.startTimes + encodePart(number)
   }
 }

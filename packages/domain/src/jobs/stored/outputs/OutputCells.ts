@@ -30,20 +30,20 @@ type Holder = { readonly [K in OutputKind]?: Output | undefined } & { readonly q
 
 export class OutputCells {
   readonly spans: ValuePlaces["spans"]
-  readonly #keys: JobKeys
-  readonly #kind: OutputKind
+  private readonly keys: JobKeys
+  private readonly kind: OutputKind
 
   constructor(name: string, kind: OutputKind, store: StoreKey<any>) {
-    this.#keys = new JobKeys(name)
-    this.#kind = kind
+    this.keys = new JobKeys(name)
+    this.kind = kind
     this.spans =
       kind === "result"
-        ? Operation.make(store, `${name}.results`, (tx) => this.#spansOfResults(tx))
-        : Effect.succeed([keysAfter(kind === "error" ? new FailureLog(name).prefix : this.#keys.entries)])
+        ? Operation.make(store, `${name}.results`, (tx) => this.spansOfResults(tx))
+        : Effect.succeed([keysAfter(kind === "error" ? new FailureLog(name).prefix : this.keys.entries)])
   }
 
-  #spansOfResults(tx: TxView): Effect.Success<ValuePlaces["spans"]> {
-    const { children, lists, outcomes, parentQueues } = this.#keys
+  private spansOfResults(tx: TxView): Effect.Success<ValuePlaces["spans"]> {
+    const { children, lists, outcomes, parentQueues } = this.keys
     const others = tx
       .range(keysAfter(parentQueues))
       .map(({ key }) => new JobKeys(String(decodePart(key, parentQueues.length).part)).children)
@@ -53,14 +53,14 @@ export class OutputCells {
   /** Returns the output in a cell of `spans`. */
   get({ key, value }: Item): Output | undefined {
     // The cast is right, because all other cells of `spans` are JSON.
-    const holder = (key.startsWith(this.#keys.entries) ? decodeJob(value).record : jsonOf(value)) as Holder
-    return (holder.queue ?? this.#keys.name) === this.#keys.name ? holder[this.#kind] : undefined
+    const holder = (key.startsWith(this.keys.entries) ? decodeJob(value).record : jsonOf(value)) as Holder
+    return (holder.queue ?? this.keys.name) === this.keys.name ? holder[this.kind] : undefined
   }
 
   /** Returns the value of that cell with another output. */
   with({ key, value }: Item, output: Output): Value {
-    if (!key.startsWith(this.#keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.#kind]: output })
+    if (!key.startsWith(this.keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.kind]: output })
     const job = decodeJob(value)
-    return encodeJob({ value: job.value, record: { ...job.record, [this.#kind]: output } })
+    return encodeJob({ value: job.value, record: { ...job.record, [this.kind]: output } })
   }
 }

@@ -51,37 +51,36 @@ const fingerprintOf = ({ text }: { readonly text: string }): number =>
 
 class TypedOutputs<A> implements Outputs<A> {
   readonly part: Collection<A>
-  readonly #codec: Codec<A>
-  readonly #cells: OutputCells
-  readonly #own: number
+  private readonly codec: Codec<A>
+  private readonly cells: OutputCells
+  private readonly own: number
   /** With a job's id, this makes the key by which errors name an output. */
-  readonly #prefix: Key
+  private readonly prefix: Key
   /** The numbers of other schemas by their fingerprints, for each opening of the queue. */
-  readonly #numbers = new WeakMap<object, Map<number, number>>()
+  private readonly numbers = new WeakMap<object, Map<number, number>>()
 
   constructor({ kind, migrations, name, store = Store }: Options<A>, schema: Schema.Constraint) {
-    const cells = (this.#cells = new OutputCells(name, kind, store))
+    const cells = (this.cells = new OutputCells(name, kind, store))
     const part = {
       name: kind,
       spans: cells.spans,
       tagIn: (item: Item) => cells.get(item)?.schema ?? 0,
       tagOf: fingerprintOf
     }
-    this.#codec = new Codec(schema, true, undefined, asJson)
+    this.codec = new Codec(schema, true, undefined, asJson)
     this.part = new Collection(
-      { name, kind: "DJobs", store, value: this.#codec, migrations, part },
+      { name, kind: "DJobs", store, value: this.codec, migrations, part },
       {
-        prepareRewrite: (tx, items) => this.#prepareRewrite(tx, items),
-        examiner: (tx) => (item) =>
-          this.part.values.examine(tx, this.#asValue(tx, cells.get(item)!, item.key), item.key)
+        prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
+        examiner: (tx) => (item) => this.part.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
       }
     )
-    this.#own = fingerprintOf(this.part.registration)
-    this.#prefix = encode([name, kind])
+    this.own = fingerprintOf(this.part.registration)
+    this.prefix = encode([name, kind])
   }
 
   encode(id: string, value: A): Output {
-    return { schema: this.#own, value: fromBytes(this.#codec.encode(value, 0, this.#prefix + encodePart(id)).bytes) }
+    return { schema: this.own, value: fromBytes(this.codec.encode(value, 0, this.prefix + encodePart(id)).bytes) }
   }
 
   register(tx: TxView): void {
@@ -89,18 +88,18 @@ class TypedOutputs<A> implements Outputs<A> {
   }
 
   decode(tx: TxView, id: string, output: Output, whole?: "whole"): A {
-    const key = this.#prefix + encodePart(id)
-    if (output.schema === this.#own) return this.#codec.decode(new Value(toBytes(output.value, 0)), key)
-    const value = this.#asValue(tx, output, key)
+    const key = this.prefix + encodePart(id)
+    if (output.schema === this.own) return this.codec.decode(new Value(toBytes(output.value, 0)), key)
+    const value = this.asValue(tx, output, key)
     const decoded = this.part.values.decodeUntracked(tx, value, key)
     if (whole !== undefined) this.part.values.checkComplete(tx, value, key)
     return decoded
   }
 
-  #asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
+  private asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
     const { registration } = this.part
     const opened = registration.schemasIn(tx.store)
-    const numbers = this.#numbers.get(opened) ?? new Map<number, number>()
+    const numbers = this.numbers.get(opened) ?? new Map<number, number>()
     if (numbers.has(schema)) return new Value(toBytes(value, numbers.get(schema)!))
     const record = registration.schemaWithTag(tx, schema)
     if (record === undefined) {
@@ -108,15 +107,15 @@ class TypedOutputs<A> implements Outputs<A> {
       throw undecodable(message, { key: format(key) })
     }
     // A schema that this transaction has registered may get another number if the transaction fails.
-    if (tx.versionOf(record.key) > 0) this.#numbers.set(opened, numbers.set(schema, record.number))
+    if (tx.versionOf(record.key) > 0) this.numbers.set(opened, numbers.set(schema, record.number))
     return new Value(toBytes(value, record.number))
   }
 
-  #prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+  private prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
     const cells = items.map((item) => {
-      const old = this.#asValue(tx, this.#cells.get(item)!, item.key)
+      const old = this.asValue(tx, this.cells.get(item)!, item.key)
       const { bytes } = this.part.values.reencode(tx, old, item.key)
-      return this.#cells.with(item, { schema: this.#own, value: fromBytes(bytes) })
+      return this.cells.with(item, { schema: this.own, value: fromBytes(bytes) })
     })
     return () => items.forEach(({ key }, i) => tx.set(key, cells[i]!))
   }

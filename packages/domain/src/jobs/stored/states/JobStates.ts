@@ -1,6 +1,6 @@
 /**
  * Moves the jobs of a `DJobs` queue between their states. A change of one job can affect others: the next job of its
- * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
+ * group may start, and so may its parents. So every change of state passes through `enter`, `end` or `delete`, which
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  *
  * A *next* job was added while a job with the same id ran, and starts when that job is done. A *serial* is the number
@@ -131,21 +131,21 @@ export class JobStates extends JobCells {
    */
   put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void {
     checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
-    if (children === undefined) return this.#add(tx, before, job)
-    const serial = before === undefined ? job.record.serial : this.#succeed(tx, before)
+    if (children === undefined) return this.add(tx, before, job)
+    const serial = before === undefined ? job.record.serial : this.succeed(tx, before)
     const mayWait = job.record.state === "delayed" || job.record.group !== undefined
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
     const record = { ...job.record, serial, children: children.jobs.length }
     // Normally the first worker tells the store that deaths must be recorded for `onDead`. But a parent can die with
     // its child before any worker has started, so adding a parent tells the store, too.
     this.onDeadQueue.announce(tx)
-    if (failure === undefined) return this.#enter(tx, undefined, { ...job, record }, isPending)
+    if (failure === undefined) return this.enter(tx, undefined, { ...job, record }, isPending)
     const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
-    this.#recordDeath(tx, job, dead)
+    this.recordDeath(tx, job, dead)
     this.replace(tx, undefined, { ...job, record: dead })
   }
 
-  #recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
+  private recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
     if (!this.onDeadQueue.areWanted(tx)) return
     const value = this.getValue(tx, job)
     // Only an incomplete import leaves a job without a value.
@@ -180,18 +180,18 @@ export class JobStates extends JobCells {
     // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
     // itself.
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
-    this.#enter(tx, undefined, { ...given, record: { ...record, ...time } })
+    this.enter(tx, undefined, { ...given, record: { ...record, ...time } })
   }
 
-  #add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
-    if (before === undefined) return this.#enter(tx, undefined, job)
-    this.#enter(tx, undefined, { ...job, record: { ...job.record, serial: this.#succeed(tx, before) } })
+  private add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
+    if (before === undefined) return this.enter(tx, undefined, job)
+    this.enter(tx, undefined, { ...job, record: { ...job.record, serial: this.succeed(tx, before) } })
   }
 
   /** Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. */
-  #succeed(tx: TxView, before: StoredJob): number | undefined {
+  private succeed(tx: TxView, before: StoredJob): number | undefined {
     if (!isDone(before.record)) return void this.delete(tx, before)
-    this.#drop(tx, before)
+    this.drop(tx, before)
     Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.record))
     return Outcomes.lastSerialOf(before.record) + 1
   }
@@ -202,9 +202,9 @@ export class JobStates extends JobCells {
    * is pending or its group is full.
    */
   move(tx: TxView, job: StoredJob, record: JobRecord): void {
-    if (isDecided(job.record) && record.state !== job.record.state) this.#endAsDecided(tx, job)
-    else if (isDone(record)) JobStates.#tellParents(tx, this.#end(tx, job, record, true))
-    else this.#enter(tx, job, { id: job.id, value: job.value, record })
+    if (isDecided(job.record) && record.state !== job.record.state) this.endAsDecided(tx, job)
+    else if (isDone(record)) JobStates.tellParents(tx, this.end(tx, job, record, true))
+    else this.enter(tx, job, { id: job.id, value: job.value, record })
   }
 
   /**
@@ -214,9 +214,9 @@ export class JobStates extends JobCells {
    * A caller that knows whether a child is pending passes `isPending`. For a new job that is required. A generated id
    * changes each time the operation runs, so a read under that id would be fetched again and again.
    */
-  #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
+  private enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
-    if (record.state === "delayed" && before?.record.state === "active" && this.#givesWay(tx, before)) return
+    if (record.state === "delayed" && before?.record.state === "active" && this.givesWay(tx, before)) return
     if (record.state === "delayed" && before?.record.state === "active")
       record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
     else if (record.state === "waiting" && record.delayedAt !== undefined)
@@ -258,14 +258,14 @@ export class JobStates extends JobCells {
 
   /**
    * Ends a job with its final `record`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
-   * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `#tellParents`.
+   * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `tellParents`.
    */
-  #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
+  private end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
     const { cancel, hasNext } = job.record
-    if (record.state === "dead") this.#recordDeath(tx, job, record)
+    if (record.state === "dead") this.recordDeath(tx, job, record)
     const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : record, isKept)
     Groups.leave(tx, this, job, (leaving) => {
-      if (!isKept || hasNext === true) return this.#discard(tx, leaving)
+      if (!isKept || hasNext === true) return this.discard(tx, leaving)
       const told = Flows.toldAfter(record, settled)
       this.replace(tx, leaving, { ...job, record: { ...record, ...outsideGroup, parents, told } })
     })
@@ -274,32 +274,32 @@ export class JobStates extends JobCells {
       Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
       // A parent normally goes on waiting for a dead child, which may be retried. This job is deleted because a next
       // job has its id, and can't be retried. So its parents wait for the next job instead.
-      this.#startNext(tx, job, { parents })
-    } else if (!isKept) this.#keepId(tx, { ...job, record })
+      this.startNext(tx, job, { parents })
+    } else if (!isKept) this.keepId(tx, { ...job, record })
     return settled
   }
 
   /** Deletes a job, and the next job with its id. Tells their groups and their parents. */
   delete(tx: TxView, job: StoredJob): void {
-    this.#drop(tx, job)
+    this.drop(tx, job)
     Outcomes.forget(tx, this, job)
   }
 
   /** Like `delete`, but leaves the outcomes of earlier jobs with the id. */
-  #drop(tx: TxView, job: StoredJob): void {
-    this.#dropNext(tx, job, removed)
+  private drop(tx: TxView, job: StoredJob): void {
+    this.dropNext(tx, job, removed)
     const { settled } = Flows.settle(tx, this, job, removed, false)
-    Groups.leave(tx, this, job, (leaving) => this.#discard(tx, leaving))
-    JobStates.#tellParents(tx, settled)
+    Groups.leave(tx, this, job, (leaving) => this.discard(tx, leaving))
+    JobStates.tellParents(tx, settled)
   }
 
-  #discard(tx: TxView, job: StoredJob): void {
+  private discard(tx: TxView, job: StoredJob): void {
     this.erase(tx, job)
     if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
   /** Called when a job was deleted. Leaves a `used` record if the id must stay taken, or the result readable. */
-  #keepId(tx: TxView, job: StoredJob): void {
+  private keepId(tx: TxView, job: StoredJob): void {
     const record = usedRecordOf(job.record)
     if (record === undefined || usedUntil(record) <= tx.nowMillis()) Outcomes.forget(tx, this, job)
     else this.replace(tx, undefined, { id: job.id, value: undefined, record })
@@ -309,7 +309,7 @@ export class JobStates extends JobCells {
    * Updates the parents of jobs that have ended. A parent becomes dead if a child that it needs has ended without a
    * result. A parent that has no pending child left can start. A parent may be in another queue.
    */
-  static #tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
+  private static tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
     for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
       const states = new JobStates(queue)
       const parent = states.getJob(tx, id, false)
@@ -329,16 +329,16 @@ export class JobStates extends JobCells {
     for (const { job, result } of completions) {
       const ended = { state: "completed", session: undefined, checkpoint: undefined, finished, result } as const
       const record = { ...job.record, ...ended }
-      if (isDecided(job.record)) this.#endAsDecided(tx, job)
-      else settled.push(...this.#end(tx, job, record, isKept))
+      if (isDecided(job.record)) this.endAsDecided(tx, job)
+      else settled.push(...this.end(tx, job, record, isKept))
     }
-    JobStates.#tellParents(tx, settled)
+    JobStates.tellParents(tx, settled)
   }
 
   /** Deletes a job that is done, because it was kept long enough. */
   removeFinished(tx: TxView, job: StoredJob): void {
-    this.#drop(tx, job)
-    this.#keepId(tx, job)
+    this.drop(tx, job)
+    this.keepId(tx, job)
   }
 
   /** Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more. */
@@ -366,7 +366,7 @@ export class JobStates extends JobCells {
     const parents = entering.filter(({ record }) => record.children !== undefined)
     tx.prefetch(
       [
-        ...jobs.flatMap((job) => this.#lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
+        ...jobs.flatMap((job) => this.lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
         ...this.valueKeys(jobs.filter(({ record }) => record.schedule !== undefined)),
         ...Flows.readsOfRetries(jobs.map(({ record }) => record)),
         ...ofGroups.keys
@@ -387,13 +387,13 @@ export class JobStates extends JobCells {
    * until its run ends.
    */
   cancel(tx: TxView, job: StoredJob): void {
-    this.#stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
+    this.stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
   }
 
   /** Implements `remove` of the queue. An active job is only marked, and is deleted when its run ends. */
   remove(tx: TxView, job: StoredJob): void {
     if (job.record.state !== "active") return this.delete(tx, job)
-    this.#stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
+    this.stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
   }
 
   /**
@@ -406,30 +406,30 @@ export class JobStates extends JobCells {
       return cancel === "removed" ? this.remove(tx, job) : this.cancel(tx, job)
     const record = { ...job.record, cancel, uniqueUntil: cancel === "removed" ? undefined : uniqueUntil }
     if (state === "active" || follows !== undefined) this.replace(tx, job, { ...job, record })
-    else this.#endAsDecided(tx, { ...job, record })
+    else this.endAsDecided(tx, { ...job, record })
   }
 
-  #stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
-    const next = this.#dropNext(tx, job, { state: marked.cancel! })
+  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
+    const next = this.dropNext(tx, job, { state: marked.cancel! })
     const record = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.record) }
     if (record.state === "active") this.replace(tx, job, { ...job, record })
-    else this.#endAsDecided(tx, { ...job, record })
+    else this.endAsDecided(tx, { ...job, record })
   }
 
   /**
    * Does what was decided for a job: ends it if it was cancelled or removed, or delays it if it was put off. Its last
    * run does not count as an attempt.
    */
-  #endAsDecided(tx: TxView, job: StoredJob): void {
+  private endAsDecided(tx: TxView, job: StoredJob): void {
     const { cancel, postponed, ...record } = withoutRun(job.record)
     const now = tx.nowMillis()
     if (cancel !== undefined) {
       const { progress } = job.record
       const ended: JobRecord = { ...record, progress, state: "cancelled", finished: now }
-      return JobStates.#tellParents(tx, this.#end(tx, job, ended, cancel === "cancelled"))
+      return JobStates.tellParents(tx, this.end(tx, job, ended, cancel === "cancelled"))
     }
     const ready = postponed!
-    this.#enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })
+    this.enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })
   }
 
   // The next job with an id ------------------------------------------------------------------------------------------
@@ -450,31 +450,31 @@ export class JobStates extends JobCells {
     if (before !== undefined) return this.update(tx, before, { ...given, record }, moves)
     checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
     this.replace(tx, first, { ...first, record: { ...first.record, hasNext: true } })
-    this.#enter(tx, undefined, { ...given, record })
+    this.enter(tx, undefined, { ...given, record })
   }
 
   /** Lets the next job of a deleted job start. It inherits the `parents` and `children` that are given. */
-  #startNext(tx: TxView, first: StoredJob, { children, parents }: Pick<JobRecord, "children" | "parents">): void {
-    const next = this.nextOf(tx, first)
+  private startNext(tx: TxView, job: StoredJob, { children, parents }: Pick<JobRecord, "children" | "parents">): void {
+    const next = this.nextOf(tx, job)
     if (next === undefined) return
     const { follows, ...rest } = next.record
     const record = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
     if (record.cancel !== undefined) {
       this.replace(tx, next, { ...next, record })
-      return this.#endAsDecided(tx, { ...next, record })
+      return this.endAsDecided(tx, { ...next, record })
     }
     if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
     const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
-    this.#enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
+    this.enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
   }
 
   /** Deletes the next job with this job's id, and tells its group and its parents. Returns that job. */
-  #dropNext(tx: TxView, job: StoredJob, ending: { readonly state: string }): StoredJob | undefined {
+  private dropNext(tx: TxView, job: StoredJob, ending: { readonly state: string }): StoredJob | undefined {
     const next = this.nextOf(tx, job)
     if (next === undefined) return undefined
     const { settled } = Flows.settle(tx, this, next, ending, false)
     Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
-    JobStates.#tellParents(tx, settled)
+    JobStates.tellParents(tx, settled)
     return next
   }
 
@@ -482,11 +482,11 @@ export class JobStates extends JobCells {
    * Called when a run ends in a delay. A job that is debounced a moment later would replace the delayed job. One that
    * was debounced during the run must not wait behind it, so it replaces that job now. Returns whether it did.
    */
-  #givesWay(tx: TxView, job: StoredJob): boolean {
+  private givesWay(tx: TxView, job: StoredJob): boolean {
     const next = this.nextOf(tx, job)?.record
     if (next?.follows?.isDebounced !== true || next.cancel !== undefined) return false
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
-    this.#startNext(tx, job, job.record)
+    this.startNext(tx, job, job.record)
     return true
   }
 
@@ -497,14 +497,14 @@ export class JobStates extends JobCells {
    * deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns whether it has changed
    * the last job.
    */
-  #runSchedule(tx: TxView, job: StoredJob): boolean {
+  private runSchedule(tx: TxView, job: StoredJob): boolean {
     const { ready } = job.record
     const before = job.record.schedule!
     const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
-    const isBusy = ready >= oldest && this.#isBusy(tx, job)
-    const failing = isBusy ? this.#giveLastAttempt(tx, this.#lastOf(job)!) : undefined
+    const isBusy = ready >= oldest && this.isBusy(tx, job)
+    const failing = isBusy ? this.giveLastAttempt(tx, this.lastOf(job)!) : undefined
     const isSkipped = ready < oldest || (isBusy && failing === undefined)
-    if (!isSkipped) this.#addScheduled(tx, job, ready, failing)
+    if (!isSkipped) this.addScheduled(tx, job, ready, failing)
     const schedule = isSkipped
       ? { ...before, skipped: (before.skipped ?? 0) + 1 }
       : { ...before, last: ready, skipped: undefined }
@@ -521,7 +521,7 @@ export class JobStates extends JobCells {
    * A job that keeps failing would make its schedule skip times for as long as it is retried. So at the next time, such a
    * job gets one last attempt, without its backoff. Returns it as a child for the new job, or `undefined` if it never failed.
    */
-  #giveLastAttempt(tx: TxView, id: string): Flows.Children | undefined {
+  private giveLastAttempt(tx: TxView, id: string): Flows.Children | undefined {
     // A worker may be rewriting the job's entry all the time, so the cell of its first failure is read first.
     const last = tx.get(this.failures.keyOf(id, 1)) && this.getJob(tx, id, false)
     if (last === undefined || (last.record.parents?.length ?? 0) >= Flows.maxParents) return undefined
@@ -532,7 +532,7 @@ export class JobStates extends JobCells {
   }
 
   /** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
-  #lastOf({ id, record: { schedule } }: StoredJob): string | undefined {
+  private lastOf({ id, record: { schedule } }: StoredJob): string | undefined {
     if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
     return scheduledId(id, schedule.last)
   }
@@ -541,14 +541,14 @@ export class JobStates extends JobCells {
    * Whether a schedule must skip its time, because its last job is not done. Reads only that job's *locator*, the cell
    * under its id that says where it is. Reading its entry, too, would conflict with the worker that takes the job.
    */
-  #isBusy(tx: TxView, schedule: StoredJob): boolean {
-    const last = this.#lastOf(schedule)
+  private isBusy(tx: TxView, schedule: StoredJob): boolean {
+    const last = this.lastOf(schedule)
     const state = last === undefined ? undefined : this.locatedState(tx, last)
     return state !== undefined && !isDone({ state })
   }
 
   /** Adds the job for a time of a schedule. It starts `after` the last job, if that is given. */
-  #addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
+  private addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
     const id = scheduledId(schedule.id, ready)
     const { startWithin } = schedule.record.schedule!
     const times = { ready, scheduled: ready, startBy: startWithin && finiteMillis(ready + startWithin) }
@@ -577,7 +577,7 @@ export class JobStates extends JobCells {
     for (const [i, job] of jobs.entries()) {
       if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
       // The last job of the schedule may be among the remaining jobs of this batch, with a record that is outdated now.
-      else if (this.#runSchedule(tx, job)) return { count: i + 1, isMore: true }
+      else if (this.runSchedule(tx, job)) return { count: i + 1, isMore: true }
       // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
       // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
       // stops.
@@ -598,13 +598,13 @@ export class JobStates extends JobCells {
       return this.move(tx, job, { ...job.record, postponed: ready, delayedAt: tx.nowMillis() })
     if (schedule === undefined) {
       const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
-      const links = this.#recallParents(tx, job)
+      const links = this.recallParents(tx, job)
       const { checkpoint, scheduled } = job.record
       const again = { checkpoint, scheduled, state: "waiting", ready, retried: ready } as const
       return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, ...again })
     }
-    const isBusy = this.#isBusy(tx, job)
-    this.#addScheduled(tx, job, ready)
+    const isBusy = this.isBusy(tx, job)
+    this.addScheduled(tx, job, ready)
     if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
   }
 
@@ -612,7 +612,7 @@ export class JobStates extends JobCells {
    * Makes the parents that have an outcome of a retried job wait for it again, unless they have gone on. A parent has
    * gone on if it can start, has a slot of its group, or has completed. Returns the job's links afterwards.
    */
-  #recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
+  private recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
     const child = { queue: this.name, id }
     const told = (record.told ?? []).filter((link) => Flows.hasOutcome(tx, link, child))
     const recalled = told.filter((link) => {
@@ -694,15 +694,15 @@ export class JobStates extends JobCells {
     const counted = { failures: failures + 1, firstFailed, triedBy }
     const ready = finiteMillis(now + (backoffMillis ?? 0))
     const isDead = backoffMillis === undefined || job.record.isLastAttempt === true || missesDeadline(job.record, ready)
-    if (isDead) this.#endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
-    else if (backoffMillis === 0) this.#endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
+    if (isDead) this.endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
+    else if (backoffMillis === 0) this.endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
     else
-      this.#endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.record.ready })
+      this.endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.record.ready })
     return isDead
   }
 
   /** Ends a run that has failed or crashed, and logs why. */
-  #endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobRecord>): void {
+  private endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobRecord>): void {
     const { id, record } = job
     const logged = (record.logged ?? 0) + 1
     this.move(tx, job, { ...withoutRun(record), ...fields, failure: reason.message, logged })
@@ -752,7 +752,7 @@ export class JobStates extends JobCells {
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
     if (isPlanned) for (const job of jobs) this.undoTake(tx, job)
-    else this.#endCrashed(tx, jobs, session, worker)
+    else this.endCrashed(tx, jobs, session, worker)
     // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup
     // would find it again for ever.
     for (const key of keys) tx.delete(key)
@@ -764,7 +764,7 @@ export class JobStates extends JobCells {
    * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
    * its last attempt, by `maxAttempts` or by its schedule.
    */
-  #endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
+  private endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
     const reporter = reporterOf(tx)
     if (jobs.length > 0) tx.onCommit({ effect: Effect.sync(() => reporter?.tally("crash", this.name).call()) })
     const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
@@ -775,7 +775,7 @@ export class JobStates extends JobCells {
       const message = "the process that ran it ended, or sent no heartbeat for its lease"
       const now = tx.nowMillis()
       const reason = { isCrash: true, finished: now, message, cause: message, ...(worker !== undefined && { worker }) }
-      const end = (fields: Partial<JobRecord>) => this.#endAttempt(tx, job, reason, { ...fields, crashes })
+      const end = (fields: Partial<JobRecord>) => this.endAttempt(tx, job, reason, { ...fields, crashes })
       if (isLastAttempt(job.record) || (inARow >= maxCrashes && suspects.length === 1))
         end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })

@@ -51,23 +51,23 @@ export class OnDeadQueue {
   /** `(prefix, false, tag)`: the value of its job. */
   readonly values: Key
   /** Whether this handle of the queue has an `onDead`. */
-  readonly #hasOnDead: boolean
+  private readonly hasOnDead: boolean
 
   constructor(name: string, hasOnDead = false) {
     this.prefix = encode([name, null, "deaths"])
     this.wanted = this.prefix + encodePart(null)
     this.list = this.prefix + encodePart(true)
     this.values = this.prefix + encodePart(false)
-    this.#hasOnDead = hasOnDead
+    this.hasOnDead = hasOnDead
   }
 
   /** If this handle has an `onDead`, makes all processes record deaths. */
   announce(tx: TxView): void {
-    if (this.#hasOnDead && tx.get(this.wanted) === undefined) tx.set(this.wanted, marker)
+    if (this.hasOnDead && tx.get(this.wanted) === undefined) tx.set(this.wanted, marker)
   }
 
   areWanted(tx: TxView): boolean {
-    return this.#hasOnDead || getUsuallyAbsent(tx, this.wanted) !== undefined
+    return this.hasOnDead || getUsuallyAbsent(tx, this.wanted) !== undefined
   }
 
   record(tx: TxView, id: string, dead: JobRecord, value: Value): void {
