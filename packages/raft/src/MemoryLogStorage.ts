@@ -37,7 +37,7 @@ export interface MemoryDiskOptions {
 export class MemoryDisk {
   readonly name: string
   readonly limits: LogStorage.StorageLimits
-  private ownImage: Images.Image = Images.emptyImage()
+  private currentImage: Images.Image = Images.emptyImage()
   private jobs: Array<Job> = []
   private manual: boolean
   private maxBytes: number
@@ -57,9 +57,9 @@ export class MemoryDisk {
     const fail = (reason: LogStorage.LogStorageReason) =>
       new LogStorage.LogStorageError({ storage: this.name, operation: "open", reason })
     if (this.handle !== undefined) throw fail(new LogStorage.AlreadyOpen({}))
-    if (this.ownImage.hardStateCorrupted)
+    if (this.currentImage.hardStateCorrupted)
       throw fail(new LogStorage.HardStateCorrupted({ detail: "marked as corrupted" }))
-    this.handle = new Handle(this, Images.restoredFrom(this.ownImage))
+    this.handle = new Handle(this, Images.restoredFrom(this.currentImage))
     return this.handle
   }
 
@@ -97,7 +97,7 @@ export class MemoryDisk {
    * are lost. (A real crash can leave any prefix.) Old handles never answer again.
    */
   crash(keep = 0): void {
-    for (const job of this.jobs.slice(0, keep)) job.access(this.ownImage)
+    for (const job of this.jobs.slice(0, keep)) job.access(this.currentImage)
     this.jobs = []
     this.handle = undefined
     this.nextFailure = undefined
@@ -105,39 +105,39 @@ export class MemoryDisk {
 
   /** Makes stored entries unreadable. Ignores indexes that are not stored. */
   corruptEntries(from: Index, to: Index = from): void {
-    const { extent } = this.ownImage
+    const { extent } = this.currentImage
     const corrupted = addRange(extent.corrupted, Math.max(from, extent.first), Math.min(to, extent.last))
-    this.ownImage.extent = { ...extent, corrupted }
+    this.currentImage.extent = { ...extent, corrupted }
   }
 
   /** Makes the separately stored term of the last entry unreadable, too. */
   corruptTail(): void {
-    this.ownImage.tail = undefined
+    this.currentImage.tail = undefined
   }
 
   corruptSnapshot(): void {
-    this.ownImage.snapshotCorrupted = this.ownImage.snapshot !== undefined
+    this.currentImage.snapshotCorrupted = this.currentImage.snapshot !== undefined
   }
 
   corruptHardState(): void {
-    this.ownImage.hardStateCorrupted = true
+    this.currentImage.hardStateCorrupted = true
   }
 
   /** Copies the durable contents for `restoreImage`, to simulate an old backup or another node's disk. */
   image(): unknown {
-    return { ...this.ownImage, entries: this.ownImage.entries.slice() }
+    return { ...this.currentImage, entries: this.currentImage.entries.slice() }
   }
 
   restoreImage(image: ReturnType<MemoryDisk["image"]>): void {
     const copy = image as Images.Image
     this.crash()
-    this.ownImage = { ...copy, entries: copy.entries.slice() }
+    this.currentImage = { ...copy, entries: copy.entries.slice() }
   }
 
   /** Replaces the disk by an empty one. */
   wipe(): void {
     this.crash()
-    this.ownImage = Images.emptyImage()
+    this.currentImage = Images.emptyImage()
     this.bytesUsed = 0
   }
 
@@ -149,7 +149,7 @@ export class MemoryDisk {
 
   /** @internal */
   peek(): Images.Image {
-    return this.ownImage
+    return this.currentImage
   }
 
   /** @internal */
@@ -167,12 +167,12 @@ export class MemoryDisk {
     this.nextFailure = undefined
     const isFull = (): boolean => this.bytesUsed + job.bytes > this.maxBytes
     // What was truncated or compacted is only subtracted when the disk seems to be full.
-    if (job.bytes > 0 && isFull()) this.bytesUsed = Images.storedBytes(this.ownImage)
+    if (job.bytes > 0 && isFull()) this.bytesUsed = Images.storedBytes(this.currentImage)
     if (failure === undefined && job.bytes > 0 && isFull()) {
       failure = new LogStorage.IoFailed({ kind: "full", detail: `${this.maxBytes} bytes are used up` })
     }
     if (failure === undefined) {
-      failure = job.access(this.ownImage)
+      failure = job.access(this.currentImage)
       if (failure === undefined) this.bytesUsed += job.bytes
     }
     job.answer(failure)

@@ -19,13 +19,13 @@ export interface FaultTime {
 export class Timeline {
   readonly faults: Array<FaultTime> = []
   private readonly start = performance.now()
-  private readonly ownSeconds: Array<{ readonly millis: Array<number>; failures: number }> = []
+  private readonly perSecond: Array<{ readonly millis: Array<number>; failures: number }> = []
 
   /** Records an operation that has just ended. */
   operation(millis: number, isDone: boolean): void {
     const second = Math.floor((performance.now() - this.start) / 1000)
-    while (this.ownSeconds.length <= second) this.ownSeconds.push({ millis: [], failures: 0 })
-    const at = this.ownSeconds[second]!
+    while (this.perSecond.length <= second) this.perSecond.push({ millis: [], failures: 0 })
+    const at = this.perSecond[second]!
     if (isDone) at.millis.push(millis)
     else at.failures++
   }
@@ -38,7 +38,7 @@ export class Timeline {
   }
 
   get seconds(): ReadonlyArray<Second> {
-    return this.ownSeconds.map(({ failures, millis }) => {
+    return this.perSecond.map(({ failures, millis }) => {
       const sorted = millis.toSorted((a, b) => a - b)
       const at = (share: number) => Math.round((sorted[Math.floor(share * sorted.length)] ?? 0) * 10) / 10
       return { operations: sorted.length, failures, medianMillis: at(0.5), p99Millis: at(0.99) }

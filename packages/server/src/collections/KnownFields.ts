@@ -111,7 +111,7 @@ const firstUnknown = (whole: unknown, known: Known): string | undefined => {
 
 export class KnownFields {
   private readonly schema: Schema.Constraint
-  private ownKnown: Known | undefined
+  private cachedKnown: Known | undefined
   private text: string | undefined
 
   constructor(schema: Schema.Constraint) {
@@ -119,7 +119,7 @@ export class KnownFields {
   }
 
   get known(): Known {
-    return (this.ownKnown ??= describe(JsonCodec.of(this.schema).ast))
+    return (this.cachedKnown ??= describe(JsonCodec.of(this.schema).ast))
   }
 
   /**

@@ -30,7 +30,7 @@ export class DocNode {
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
   private readonly inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
-  private ownShape: Shape | undefined
+  private cachedShape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
     this.isOptional = isEntry || SchemaAST.isOptional(given)
@@ -50,7 +50,7 @@ export class DocNode {
   }
 
   get shape(): Shape {
-    return (this.ownShape ??= shapeOf(this.schema))
+    return (this.cachedShape ??= shapeOf(this.schema))
   }
 
   /** The paths of the leaves in this part, in the form of `Shape.cells`. */

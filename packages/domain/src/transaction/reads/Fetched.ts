@@ -51,14 +51,15 @@ export class Fetched {
    * it, to notice that the attempt needs more rows than the cache holds.
    */
   overflows: number | undefined = undefined
-  private ownChannels: Set<Channel> | undefined = undefined
+  private cachedChannels: Set<Channel> | undefined = undefined
 
   /**
    * Keeps the part of a reply that answers some keys and ranges. That part begins at the indexes `firstCell` and
    * `firstRange` of the reply.
    */
   add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
-    if (this.ownChannels !== undefined) for (const each of channelsOfReads({ keys, ranges })) this.ownChannels.add(each)
+    if (this.cachedChannels !== undefined)
+      for (const each of channelsOfReads({ keys, ranges })) this.cachedChannels.add(each)
     for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, new FetchedCell(reply.cells[firstCell + i], origin))
     for (let i = 0; i < ranges.length; i++) {
       const range = ranges[i]!
@@ -77,7 +78,7 @@ export class Fetched {
 
   /** Channels that together have all that was fetched. As in `Journal.readChannels`, only the first use looks at all. */
   get channels(): ReadonlySet<Channel> {
-    return (this.ownChannels ??= channelsOfReads(this.all))
+    return (this.cachedChannels ??= channelsOfReads(this.all))
   }
 
   /** Returns the fetched keys and ranges that contain one of the `changed` keys. */

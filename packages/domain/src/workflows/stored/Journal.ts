@@ -40,7 +40,7 @@ export class Journal {
   private readonly urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
   private newEvents: Array<HistoryEvent> = []
   private eventsUrgency: Urgency = "later"
-  private ownBytes = 0
+  private totalBytes = 0
 
   constructor(stored: Stored) {
     for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
@@ -66,7 +66,7 @@ export class Journal {
 
   /** The size of all entries as JSON. */
   get bytes(): number {
-    return this.ownBytes
+    return this.totalBytes
   }
 
   get events(): ReadonlyArray<HistoryEvent> {
@@ -81,7 +81,7 @@ export class Journal {
 
   /** Takes an entry that the store has. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
-    this.ownBytes += bytesOf(entry) - bytesOf(this.get(kind, name))
+    this.totalBytes += bytesOf(entry) - bytesOf(this.get(kind, name))
     if (entry === undefined) this.kinds.get(kind)?.delete(name)
     else this.kinds.set(kind, (this.kinds.get(kind) ?? new Map()).set(name, entry))
   }

@@ -80,11 +80,11 @@ export class Table {
         return reader === undefined ? [] : [[number, { isRetired, reader, fields: fieldsOf(reader.members) }] as const]
       })
     )
-    this.columns = this.ownColumns()
+    this.columns = this.makeColumns()
   }
 
   /** Fields keep their names. The other columns give way to them. */
-  private ownColumns(): ReadonlyArray<Column> {
+  private makeColumns(): ReadonlyArray<Column> {
     const inUse = [...this.values.values()].filter(({ isRetired }) => !isRetired)
     const fields = [...new Set(inUse.flatMap((values) => values.fields ?? []))]
     const names = distinctNames(fields)

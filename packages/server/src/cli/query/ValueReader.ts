@@ -56,7 +56,7 @@ interface Part {
 
 export class ValueReader {
   private readonly layouts: Layouts
-  private readonly ownMembers: ReadonlyArray<Member>
+  private readonly allMembers: ReadonlyArray<Member>
   /** The structs among the members, each with the fields that tell it from the others. */
   private readonly structs: ReadonlyArray<{
     readonly member: Member
@@ -71,15 +71,15 @@ export class ValueReader {
   private constructor(layouts: Layouts, parts: ReadonlyArray<Part>) {
     this.layouts = layouts
     const distinct = [...new Map(parts.map((part) => [layouts.resolve(part.shape), part])).values()]
-    this.ownMembers = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
-    this.structs = this.ownMembers
+    this.allMembers = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
+    this.structs = this.allMembers
       .filter(({ shape }) => shape.t === "struct")
       .map((member) => ({ member, tags: [...layouts.tags(member.shape)].filter(([, tag]) => tag.startsWith('"')) }))
   }
 
   /** What a value can be if it is not NULL. */
   get members(): ReadonlyArray<Member> {
-    const own = this.ownMembers.filter(({ type }) => type !== "null" && type !== "option")
+    const own = this.allMembers.filter(({ type }) => type !== "null" && type !== "option")
     return this.has("option") ? [...own, ...this.inOption().members] : own
   }
 
@@ -100,20 +100,20 @@ export class ValueReader {
   }
 
   private has(type: Member["type"], form?: Member["form"]): boolean {
-    return this.ownMembers.some((member) => member.type === type && (form === undefined || member.form === form))
+    return this.allMembers.some((member) => member.type === type && (form === undefined || member.form === form))
   }
 
   private areAllDates(): boolean {
-    return this.ownMembers.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
+    return this.allMembers.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
   }
 
   private isOnlyStruct(): boolean {
-    return this.structs.length === 1 && this.ownMembers.every(({ form }) => form === "object" || form === "null")
+    return this.structs.length === 1 && this.allMembers.every(({ form }) => form === "object" || form === "null")
   }
 
   /** Without a mark, a string is the first member that is written as one. A number is so only if JSON lacks it. */
   private typeOfText(): Member["type"] | undefined {
-    const fitting = this.ownMembers.filter(({ form }) => form === "string" || form === "any")
+    const fitting = this.allMembers.filter(({ form }) => form === "string" || form === "any")
     if (fitting.some(({ type }) => type === "text" || type === "any")) return "text"
     return fitting[0]?.type ?? (this.has("real") ? "real" : undefined)
   }
@@ -128,7 +128,7 @@ export class ValueReader {
   private readArray(array: Schema.JsonArray): Plain {
     const decimal = this.has("decimal", "array") ? decimalOfKey(array) : Option.none()
     if (Option.isSome(decimal)) return ofDecimal(decimal.value as BigDecimal.BigDecimal)
-    const arrays = this.ownMembers.filter(({ shape }) => shape.t === "array")
+    const arrays = this.allMembers.filter(({ shape }) => shape.t === "array")
     const named = Math.max(0, ...arrays.map(({ shape }) => (shape as ShapeOf<"array">).elements.length))
     return array.map((element, i) => {
       const step = String(Math.min(i, named))
@@ -156,7 +156,7 @@ export class ValueReader {
 
   private inOption(): ValueReader {
     return this.reader("?", () =>
-      this.ownMembers
+      this.allMembers
         .filter(({ type }) => type === "option")
         .map(({ isSecret, shape }) => ({ isSecret, shape: (shape as ShapeOf<"declared">).of[0]! }))
     )

@@ -1,4 +1,5 @@
 /** Runs a query on the copy, and prints its rows no faster than the reader of stdout takes them. */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
@@ -82,7 +83,7 @@ export const printResult = Effect.fnUntraced(function* (format: Format, database
         // Node 22 may collect a statement that only its iterator refers to. So the stream holds it.
         return [[page], hasMore ? Option.some(statement) : Option.none()] as const
       },
-      catch: (error) => new Error(messageOf(error))
+      catch: (error) => new Cause.UnknownError(error, messageOf(error))
     })
   )
   yield* print(format, headings, pages)

@@ -54,8 +54,8 @@ export class LiveQueries implements LiveClient {
   private readonly isOneServer: boolean
   private readonly feeds = new Map<string, LiveFeed>()
   private readonly listeners = new Set<(snapshot: Snapshot) => void>()
-  private ownSnapshot: Snapshot
-  /** Those of `ownSnapshot`. */
+  private latestSnapshot: Snapshot
+  /** Those of `latestSnapshot`. */
   private results = new Map<string, Shown>()
   private readonly maxPendingMutations: number
   private pendingMutations = 0
@@ -67,7 +67,7 @@ export class LiveQueries implements LiveClient {
     this.client = client
     this.servers = servers
     this.isOneServer = isOneServer
-    this.ownSnapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
+    this.latestSnapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.onConnection)
     servers.onDisconnect.add(this.onConnection)
     servers.onStoreNotice.add(this.showConnection)
@@ -83,7 +83,7 @@ export class LiveQueries implements LiveClient {
     for (const feed of this.feeds.values()) feed.close(closedError())
   }
 
-  readonly snapshot = (): Snapshot => this.ownSnapshot
+  readonly snapshot = (): Snapshot => this.latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
     const { refusal, store } = query["~request"]
@@ -126,7 +126,7 @@ export class LiveQueries implements LiveClient {
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
       // A stream can't say that its last result is old, so it fails. The query has decoded that failure.
       const misfit = this.feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
-      const exit = misfit ?? this.ownSnapshot.latest(query)
+      const exit = misfit ?? this.latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
       return Effect.andThen(changed.await, next)
@@ -218,7 +218,7 @@ export class LiveQueries implements LiveClient {
   }
 
   private readonly showConnection = (): void => {
-    if (this.connection() !== this.ownSnapshot.connection) this.publish([])
+    if (this.connection() !== this.latestSnapshot.connection) this.publish([])
   }
 
   private isOutdated(): boolean {
@@ -234,18 +234,18 @@ export class LiveQueries implements LiveClient {
     // The renewal of a login takes a round trip, and is no reason to warn the user.
     if (isUp || this.interruption === "moving") return this.isOutdated() ? "outdated" : "connected"
     if (StoreError.is(this.interruption)) return "denied"
-    return this.ownSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
+    return this.latestSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 
   private publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
     const results = new Map<string, Shown>()
     for (const feed of this.feeds.values()) feed.addResults(results, this.results)
     this.results = results
-    const snapshot = (this.ownSnapshot = snapshotOf(results, this.connection()))
+    const snapshot = (this.latestSnapshot = snapshotOf(results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
     // A listener may end an optimistic call. All listeners have then heard of a newer snapshot.
-    for (const listener of this.listeners) if (this.ownSnapshot === snapshot) this.tell(() => listener(snapshot))
+    for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.tell(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }
 

@@ -70,7 +70,7 @@ export class PipelinedCall {
    * has taken. So `idempotency.ts` notes that first, and then runs this.
    */
   lastWrite: AnyEffect | undefined
-  private readonly ownOrder: Order
+  private readonly callOrder: Order
   private readonly pipeline: Pipeline
   private readonly arrival: number
   /** Whether all calls before it had ended when it arrived. */
@@ -84,14 +84,14 @@ export class PipelinedCall {
   private waiters: Array<() => void> = []
 
   constructor(order: Order, pipeline: Pipeline) {
-    this.ownOrder = order
+    this.callOrder = order
     this.pipeline = pipeline
     this.arrival = ++pipeline.arrivals
     this.state = pipeline.owed.has(order.previous) ? "behindFailure" : "ordered"
     // A new copy of a failed call arrives behind later calls. It is inserted by its number, so those stay in the list.
     let higher: PipelinedCall | undefined
     let lower = pipeline.last
-    while (lower !== undefined && lower.ownOrder.number > order.number) lower = (higher = lower).lower
+    while (lower !== undefined && lower.callOrder.number > order.number) lower = (higher = lower).lower
     this.previous = lower
     if (higher === undefined) pipeline.last = this
     else higher.previous = this
@@ -99,7 +99,7 @@ export class PipelinedCall {
   }
 
   get order(): Order {
-    return this.ownOrder
+    return this.callOrder
   }
 
   /** Whether the call before has failed. Then the calls after this one must fail, even if it has a stored result. */
@@ -109,7 +109,7 @@ export class PipelinedCall {
 
   /** Whether a result may come from a snapshot that lacks the commits of the calls before this one (`asReader`). */
   get mayMissCommits(): boolean {
-    return !this.ownOrder.followsUnknown && (this.wasFirst || this.pipeline.hasDataWrites !== true)
+    return !this.callOrder.followsUnknown && (this.wasFirst || this.pipeline.hasDataWrites !== true)
   }
 
   noteDataWrite(): void {
@@ -151,10 +151,10 @@ export class PipelinedCall {
   /** The call that must commit before this one. A copy that arrived later may queue behind it, and is skipped. */
   private get before(): PipelinedCall | undefined {
     let before = this.lower
-    while (before !== undefined && (before.arrival > this.arrival || before.ownOrder.number === this.ownOrder.number))
+    while (before !== undefined && (before.arrival > this.arrival || before.callOrder.number === this.callOrder.number))
       before = before.lower
     invariant(
-      before === undefined || before.ownOrder.number < this.ownOrder.number,
+      before === undefined || before.callOrder.number < this.callOrder.number,
       "a call waits only for earlier calls"
     )
     return before
@@ -178,12 +178,12 @@ export class PipelinedCall {
 
   /** Whether a copy of an earlier call may still come. Most calls are alone, and need not record their number. */
   private get mustRecordNumber(): boolean {
-    return this.ownOrder.previous !== 0 || this.ownOrder.followsUnknown
+    return this.callOrder.previous !== 0 || this.callOrder.followsUnknown
   }
 
   /** `last`: the highest number that the pipeline has recorded. */
   private refusal(last: number): Effect.Effect<never, StoreError> | undefined {
-    if (last > this.ownOrder.number) return refusal("Overtaken", "a later call of this client has taken effect first")
+    if (last > this.callOrder.number) return refusal("Overtaken", "a later call of this client has taken effect first")
     if (this.isBehindFailure) return refusal("StoreLost", "the store has failed at the call before it")
     return undefined
   }
@@ -283,7 +283,7 @@ export class PipelinedCall {
     mustSee: (end: End) => PipelinedCall | undefined,
     takes: boolean
   ): AnyEffect<unknown> {
-    const { pipeline, number } = this.ownOrder
+    const { pipeline, number } = this.callOrder
     invariant(this.state !== "ended", "a call that has ended commits nothing")
     this.lastWrite = undefined
     // A function that waits must not read the entry. Each later call writes it, and would wake the function.
@@ -291,7 +291,7 @@ export class PipelinedCall {
     return Effect.flatMap(readEntry(store, callerOf(fiber).user, pipeline), (entry): AnyEffect => {
       const { last } = entry
       const before = mustSee(end)
-      if (before !== undefined && last < before.ownOrder.number) {
+      if (before !== undefined && last < before.callOrder.number) {
         this.timing = "early"
         // An interruption is no outcome of the call, so nothing records it.
         return Effect.interrupt
