@@ -170,8 +170,8 @@ export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInp
 }
 
 /**
- * A stored value does not decode with the collection's Schema. It is unchanged, except over RPC if only the client can't
- * decode the result of a write.
+ * A stored value does not decode with the collection's Schema. The call has changed nothing, with one exception: a
+ * server may have applied a write whose result its client then can't decode. That error has the code `ResultOfWrite`.
  */
 export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable", {
   message: Schema.String,

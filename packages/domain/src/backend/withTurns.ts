@@ -24,7 +24,7 @@ interface Waiter {
   /** Tells apart the turns that one client has at the same time. */
   readonly slot: number | undefined
   readonly user: string | undefined
-  /** Whether the turn has come. */
+  /** Completes with `true` when the turn begins, or with `false` if the wait ends without a turn. */
   readonly answer: Deferred.Deferred<boolean>
   /** Ends the wait, or later the turn. */
   timer: Fiber.Fiber<void> | undefined
@@ -34,7 +34,10 @@ class TurnGranter {
   private readonly store: Store
   private readonly fork: Fork
   private readonly queue = new TurnQueue<Waiter>()
-  /** How many turns each user holds or waits for. A caller names its clients, so their number is no bound. */
+  /**
+   * How many turns each user holds or waits for, to enforce `maxUserTurns`. A limit per client would not be enough,
+   * because a user can make up any number of client ids.
+   */
   private readonly counts = new Map<string | undefined, number>()
 
   constructor(store: Store, fork: Fork) {
@@ -61,6 +64,7 @@ class TurnGranter {
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
+      // The turns that end with this batch. They end after the store has replied, whatever the reply is.
       const ending = use.endedSlots.flatMap((slot) => this.queue.waiterOf(use.client, slot) ?? [])
       const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
@@ -71,6 +75,9 @@ class TurnGranter {
     })
   }
 
+  /**
+   * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier one in that slot.
+   */
   private take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
       const earlier = this.queue.waiterOf(client, slot)
@@ -104,6 +111,7 @@ class TurnGranter {
     return Effect.sync(() => this.end(waiter))
   }
 
+  /** Ends a turn or the wait for one, and begins the turns of the waiters that it has blocked. */
   private end(waiter: Waiter): void {
     if (this.queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
     const begun = this.queue.leave(waiter.client, waiter.slot)
@@ -114,7 +122,10 @@ class TurnGranter {
   }
 }
 
-/** Returns a store whose `read` and `commit` know turns. The caller announces them by `Capabilities.hasKeyTurns`. */
+/**
+ * Returns a store whose `read` and `commit` support turns. The caller must set `Capabilities.hasKeyTurns`, so that
+ * clients ask for them.
+ */
 export const withTurns = <S extends Store>(store: S): Effect.Effect<S, never, Scope.Scope> =>
   Effect.map(FiberSet.makeRuntime(), (fork) => {
     const { commit, read } = new TurnGranter(store, fork)

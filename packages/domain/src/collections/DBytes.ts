@@ -26,7 +26,7 @@ import { checkFeatures } from "./base/features.ts"
 import { blockBytes, lengthKey } from "../core/values/blockBytes.ts"
 import { clearItems } from "./base/Items.ts"
 
-/** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
+/** A part of the bytes: from the offset `from` (default: 0) to before `until` (default: the end). */
 export interface Part {
   readonly from?: number | undefined
   readonly until?: number | undefined
@@ -194,6 +194,7 @@ class Impl implements DBytes<any> {
       if (end < tx.counter(this.#lengthKey)) this.#truncate(tx, end)
       tx.set(this.#lengthKey, fromCounter(end))
     })
+    // The cut was too large for one commit. Remove some blocks from the end, then try the whole resize again.
     const inSteps = (error: StoreError): Effect.Effect<void, StoreError, any> =>
       Effect.flatMap(this.#cutOff(size), (wasCut) => (wasCut ? this.resize(size) : Effect.fail(error)))
     return Effect.withFiber((fiber) =>

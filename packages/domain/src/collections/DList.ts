@@ -326,7 +326,8 @@ class Impl<A> implements DList<A, any> {
   readonly prepend = (value: A) => this.prependAll([value])
 
   readonly prependAll = (values: Iterable<A>) => {
-    // Each page goes in front of the one before, so the last items come first.
+    // A long list of values is written in pages, and each page goes in front of the one before. So the pages must begin
+    // with the last values. Within a page, `toReversed` restores the order.
     const prepended = forPages(this.#base, "prepend", Array.from(values).reverse(), (tx, given) => {
       this.#write(tx, given.toReversed(), tx.counter(this.#startKey) - given.length)
       tx.add(this.#startKey, -given.length)
@@ -379,7 +380,8 @@ class Impl<A> implements DList<A, any> {
     return {
       prefixes: [list.#base.items],
       remove: (tx, items) => {
-        // A removal changes positions, but not the indexes of the items before it.
+        // Removing an item may change the positions of all others, but not the indexes of the items before it. So
+        // convert the positions to indexes first, and remove the last item first.
         const start = tx.counter(list.#startKey)
         const indexes = items.map(({ key }) => list.#positionOfKey(key) - start).toReversed()
         for (const index of indexes) list.#removePosition(tx, list.#positionOf(tx, index))
@@ -403,8 +405,8 @@ class Impl<A> implements DList<A, any> {
   }
 
   /**
-   * Yields the items of a range, and whether each equals a value. Reads the start of the list in growing parts, so finding
-   * an item there costs little.
+   * Yields the items of a range, and whether each equals `value`. At the start of the list it reads only a few items,
+   * and then more each time. So a search that finds an early item costs little.
    */
   *#compare(tx: TxView, value: A, { end, limit, start }: Range): Generator<Compared, undefined> {
     const base = this.#base
@@ -429,13 +431,14 @@ class Impl<A> implements DList<A, any> {
   #withFirst<B>(label: "indexOf" | "removeValue", value: A, use: (tx: TxView, index: number) => B) {
     const results = rangeOperation(this.#base, label, (tx, page) => {
       let found: Key | undefined
+      // `indexOf` writes nothing, so it need not keep the items that it has passed.
       page.discardsRows = label === "indexOf"
       page.read(this.#all, (range) => {
         const passed: Array<Compared> = []
         for (const item of this.#compare(tx, value, range)) {
           if (item.isEqual) {
             found = item.key
-            // An empty page is the last one.
+            // Returning an empty page tells `rangeOperation` to read no further page.
             return []
           }
           passed.push(item)

@@ -99,16 +99,16 @@ export interface DRef<in out A, out R = Store> {
    */
   readonly getAndUpdate: (f: (value: A) => A) => Effect.Effect<A, StoreError, R>
   /**
-   * Sets the second part of the result of `f` and returns the first.
+   * Calls `f` with the value. `f` returns a pair `[result, next]`: the ref is set to `next`, and `result` is returned.
    *
    * - Conflicts: writers of the ref.
    * - Cost: 1 read, 1 write.
    */
   readonly modify: <B>(f: (value: A) => readonly [result: B, next: A]) => Effect.Effect<B, StoreError, R>
   /**
-   * Sets the value only if its version is `expected`. `"empty"`, like 0, expects that the ref has its initial value.
-   * Returns whether it did. Like `update`, it keeps the expiry time, unless `options` has a time to live. An earlier
-   * write of the same transaction changes the version, too.
+   * Sets the value only if its version is `expected`, and returns whether it was set. Pass `"empty"` or 0 to expect
+   * that the ref has its initial value. Like `update`, it keeps the expiry time, unless `options` has a time to live.
+   * If the same transaction has written the ref before, the old version no longer matches.
    *
    * - Conflicts: writers of the ref.
    * - Cost: 1 read, at most 1 write.
@@ -270,6 +270,8 @@ class Impl<A> implements DRef<A, any> {
           ? current === undefined
           : current !== undefined && hasVersion(tx, items, expected)
       if (!isExpected) return false
+      // Unlike a plain `set`, this counts as an update. So it must fail if a newer release has stored fields in the
+      // current value that this process would drop.
       if (current !== undefined) this.#base.values.beginUpdate(tx, current, items)
       this.#write(tx, value, options, current)
       return true

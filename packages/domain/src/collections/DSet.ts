@@ -123,12 +123,14 @@ export interface DSet<in out A, out R = Store> {
    * Removes everything. More than 1,024 elements take several transactions, as in `DMap.clear`.
    *
    * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
-   * - Conflicts: none. In steps, writers of the elements that a step removes.
-   * - Cost: 1 read, 3 range deletions. In steps, it reads every element.
+   * - Conflicts: none if it takes one transaction. If it takes several, each conflicts with the writers of the elements
+   *   that it removes.
+   * - Cost: 1 read, 3 range deletions. If it takes several transactions, it reads every element.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
-   * Removes the elements within bounds, and returns how many. Outside a transaction it works in steps.
+   * Removes the elements within bounds, and returns how many. Outside a transaction it works in steps, each of which is
+   * a short transaction.
    *
    * - Errors: as `DMap.removeRange`.
    * - Conflicts: writers in the range, or in the part that a step removes.
@@ -219,6 +221,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   readonly add = (value: A, options?: SetOptions) =>
     this.base.checkedOperation("add", (tx) => {
       const cellKey = this.cellKey(value)
+      // Guess that the element is new, which saves a round trip. The commit checks the guess.
       assumeNew(tx, this.base.items, [cellKey])
       return this.#add(tx, cellKey, options?.timeToLive)
     })

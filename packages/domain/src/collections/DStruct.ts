@@ -126,9 +126,11 @@ const schemaOf = (fields: Fields) =>
  * Makes a migration of a whole record, as `Migrations.migration` does for a value. `from` has the old fields and their
  * initial values. A field that `up` leaves out gets its new initial value.
  *
- * The first write converts all fields. From then on an old process fails to read them. If it still sets a field,
- * reading that field fails with `Undecodable` until you set it again or reset the record. If the migration has removed
- * that field, reading those that it has added fails instead, until you set all of them in one `patch`.
+ * The first write of the new release converts all fields. From then on, a process of the old release fails to read
+ * them. But it can still set a field, because `setField` does not read. The new release then gets `Undecodable`:
+ * - If the field still exists, reads of that field fail, until you set it again or reset the record.
+ * - If the migration has removed the field, reads of the fields that the migration has added fail, because they may be
+ *   out of date. To repair that, set all the added fields in one `patch`.
  */
 export const migration = <const F extends Fields, B>(
   from: Pick<MakeOptions<F, never>, "fields" | "initial">,
@@ -139,9 +141,9 @@ export const migration = <const F extends Fields, B>(
 })
 
 /**
- * Makes a migration from a later record, as `Migrations.migrationBack` does for a value. `from` has the later fields and
- * their initial values. A write of any field converts the whole record back. So it fails with `Undecodable`, unless
- * `options` permit it.
+ * Makes a migration from the record of a later release, as `Migrations.migrationBack` does for a value. `from` has the
+ * later fields and their initial values. A write of any field converts the whole record back, which may lose data. So
+ * such a write fails with `Undecodable`, unless you pass `allowLoss`, or an `up` that restores the later record.
  */
 export const migrationBack = <const F extends Fields, B>(
   from: Pick<MakeOptions<F, never>, "fields" | "initial">,
@@ -303,7 +305,9 @@ class Impl<A extends object> implements DStruct<A, any> {
     if (!this.#isOld(tx, key)) return
     const number = schemaNumberOf(tx.get(key)!.bytes)
     const reading = this.#base.values.readingOf(tx, number)
-    // The other fields are of this release, so no migration can test whether this one would survive.
+    // If a newer release has set the field, deleting it may lose data. The usual test converts the whole record back
+    // and forth. That is not possible here, because the other fields are already in this release's Schema. So only
+    // `allowLoss` permits the deletion.
     if (reading?.how === "migrate" && reading.isNewer && reading.migrations[0]!.roundTrip !== "allowLoss")
       throw wouldLoseByMigration(key, number, reading.migrations[0]!.roundTrip !== undefined)
     tx.delete(key)
@@ -325,6 +329,8 @@ class Impl<A extends object> implements DStruct<A, any> {
       return [cellKey, this.#base.values.encode(tx, value, cellKey, codec)] as const
     })
     if (this.#parts.hasMigrations) {
+      // If this write sets all the fields that a migration has added, they are up to date again. So it deletes the
+      // removed fields that an old process may have set, which would keep making `#read` fail.
       const setAnew = this.#replacements.filter(({ added }) =>
         added.every((name) => fields.some(([set]) => set === name))
       )

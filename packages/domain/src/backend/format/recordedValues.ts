@@ -16,7 +16,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 
 export interface RecordedValue {
-  /** What it stands for, in the plural. */
+  /** What the value tests, as a plural noun for the error message, such as "structs" or "tuples". */
   readonly name: string
   readonly schema: Schema.Top
   readonly value: unknown
@@ -71,6 +71,7 @@ const arrays = (): Parts => {
   const strings = Schema.Array(Schema.String)
   const record = Schema.Record(Schema.String, Schema.Number)
   const row = { name: "a", tags: ["b", "b"], sums: { é: 1.5, c: 2 } }
+  /** An array of structs with `count` optional fields. `SchemaBinary` changes their layout from the 31st field on. */
   const wide = (count: number): Parts[number] => {
     const names = Array.from({ length: count }, (_, i) => `f${i}`)
     const optional = Schema.optionalKey(Schema.Boolean)

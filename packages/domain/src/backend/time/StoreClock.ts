@@ -6,7 +6,10 @@ import { isFirstWarning, maxSkewMillis, skewInWords } from "./clockWarnings.ts"
 /** Returns the time for leases and other durations within a process, in milliseconds. It never jumps. */
 export const monotonicMillis = (clock: Clock.Clock): number => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
 
-/** The wall clock of a process counts as right if it is this close to the estimate, in milliseconds. */
+/**
+ * If the estimate and the wall clock of this process differ by at most this many milliseconds, `nowMillis` returns the
+ * wall time.
+ */
 const roundingMillis = 2
 
 /**
@@ -15,7 +18,10 @@ const roundingMillis = 2
  */
 const jumpMillis = 1_000
 
-/** Clocks drift apart by up to 60 ms in this time, so an older estimate is renewed. In milliseconds. */
+/**
+ * How long an estimate is trusted without a new response, in milliseconds. In this time, two clocks may drift apart by
+ * up to 60 ms.
+ */
 const maxAgeMillis = 600_000
 
 /** Whether a clock is a `TestClock`, or a copy of one. */
@@ -28,15 +34,18 @@ export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
  * The estimate is an offset from the monotonic clock, so a jump of the process's own wall clock does not move it.
  */
 export class StoreClock {
+  /** The clock of this process. */
   private readonly own: Clock.Clock
   private readonly isInTest: boolean
   private readonly warn: (message: string) => void
   private readonly knownClocks = new WeakMap<Clock.Clock, boolean>()
   /** The store's time minus the monotonic time. */
   private offset: number
-  /** The process's wall time minus the monotonic time, and the monotonic time, both at the last response. */
+  /** The process's wall time minus its monotonic time, at the last response. `hasJumped` compares with it. */
   private ownOffset: number
+  /** The monotonic time of the last response. */
   private observedMillis: number
+  /** The time that `nowMillis` has last returned. */
   private lastMillis = Number.NEGATIVE_INFINITY
   /** How far the process's clock was ahead at the last response, in milliseconds. `undefined` if it was about right. */
   skewMillis: number | undefined = undefined
@@ -64,13 +73,17 @@ export class StoreClock {
     return monotonicMillis(this.own)
   }
 
-  /** Takes the time that the store has read after `mark`, in whole milliseconds since 1970. */
+  /**
+   * Corrects the estimate by a response. `millis` is the store's time in that response, in whole milliseconds since
+   * 1970. `mark` is what `mark()` returned before the call was sent.
+   */
   observe(millis: number, mark: number): void {
     if (this.isInTest || !Number.isFinite(millis)) return
     const now = (this.observedMillis = this.mark())
     this.ownOffset = this.own.currentTimeMillisUnsafe() - now
-    // The store has read its clock at some moment of the round trip, so the response only gives bounds. An estimate
-    // within them stays. Otherwise the time would jitter with each slow response.
+    // The store has read its clock at some moment of the round trip, so the response only tells that the offset is
+    // between `least` and `most`. If our offset is within these bounds, we keep it. Otherwise the time would jitter
+    // with each slow response.
     const least = millis - now
     const most = millis + 1 - mark
     const nearest = Math.min(most, Math.max(least, this.offset))
@@ -81,13 +94,15 @@ export class StoreClock {
   }
 
   /**
-   * Whether a fiber with this clock uses the store's time. A test that brings a time of its own does not. A clock that
-   * only shifts the wall time does, because it is what a machine with a wrong clock has.
+   * Whether a fiber that has this `Clock` uses the store's time. A fiber with a `TestClock`, or any clock with a
+   * monotonic time of its own, does not. A clock that only shifts the wall time does, because it behaves like a machine
+   * whose clock is wrong.
    */
   isFollowedBy(clock: Clock.Clock): boolean {
     if (clock === this.own) return !this.isInTest
     let isFollowed = this.knownClocks.get(clock)
     if (isFollowed === undefined) {
+      // The clock has our monotonic time if its reading falls between two readings of our own clock.
       const [before, given, after] = [this.own, clock, this.own].map((each) => each.monotonicTimeNanosUnsafe())
       isFollowed = !isTestClock(clock) && !this.isInTest && before! <= given! && given! <= after!
       this.knownClocks.set(clock, isFollowed)

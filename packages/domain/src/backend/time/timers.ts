@@ -9,7 +9,7 @@ import type { Backend } from "../Backend.ts"
 import { hasHostTimers, hostClock, isHostClock } from "./hostClock.ts"
 import { followedClock, storeMillis, storeNow } from "./storeTime.ts"
 
-/** A wait notices after this time at most that the machine slept or its clock was changed, in milliseconds. */
+/** The interval in milliseconds at which waits check whether the machine has slept or its clock was changed. */
 const checkMillis = 1_000
 
 /** The longest delay that a timer of the host supports, in milliseconds. */
@@ -63,8 +63,8 @@ const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<
  * set forward, so the clock is also checked every second. If a clock has jumped, the wait may end before `untilMillis`.
  * So the caller must check again what it waits for.
  *
- * The caller may have computed `untilMillis` from a time `fromMillis` that the clock has since gone back from. So the
- * wait is never longer than the difference of the two.
+ * `fromMillis` is the time from which the caller has computed `untilMillis`. The wait is never longer than
+ * `untilMillis - fromMillis`, even if the clock has been set back since then.
  */
 export const sleepUntil = (
   backend: Backend["Service"],
@@ -79,7 +79,8 @@ export const sleepUntil = (
     const isOver = () => left() <= 0 || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)
     const end = hasHostTimers(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
-    // A timer may fire a little early.
+    // A timer may fire a little early, so sleep for the rest. If much more is left, a clock has jumped, and the wait
+    // ends here so that the caller can check again.
     return Effect.flatMap(Effect.andThen(end, storeNow(backend)), (now) =>
       now >= untilMillis || untilMillis - now > checkMillis ? Effect.void : Effect.sleep(untilMillis - now)
     )

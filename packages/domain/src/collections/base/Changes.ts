@@ -126,7 +126,7 @@ export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
 type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
 
-/** How an entry at `version` differs from what the stream has told before. It may sum up several commits. */
+/** How an entry at `version` differs from what the stream has last reported for it. It may sum up several commits. */
 export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
 
 /** The keys whose changes are streamed, and how to decode them. */
@@ -138,8 +138,9 @@ interface Source<K, V> {
 }
 
 /**
- * Returns a source that decodes values which were read at `version`. A slow consumer may decode them much later, when
- * their schema number means something else. So each value's schema is checked first.
+ * Returns a source for values that were read at `version`. A slow consumer may decode them much later. If the store was
+ * restored in between, the schema number in a value may by then stand for another Schema. So this source checks the
+ * number before it decodes a value.
  */
 const sourceAt = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
   ...source,
@@ -241,8 +242,12 @@ export const commits = <C>(
         return change._tag === "Commit" ? after(change, -1) : Effect.succeed([])
       }
       if (change._tag === "Commit" && isCommitOf(saved, change)) return after(change, saved.index)
+      // The stream has passed the saved version without meeting the saved commit. So the position comes from another
+      // store, or from commits that this store has lost.
       return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
     }
+    // The caller may have provided `OnPosition`, a callback that learns up to which version the stream has delivered
+    // everything. Before a commit is converted, that is the version before it.
     const onPosition = yield* OnPosition
     const step = (change: StoreChange) =>
       onPosition === undefined || change._tag === "Gap" || position !== undefined
@@ -268,6 +273,7 @@ const stream = <K, V>(
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
     const changes = [...record.changes.filter(({ key }) => key >= start && key < end).entries()]
+    // This commit may have dropped the collection. If so, `checkedOperation` fails, and that ends the stream.
     return base[base.beginsRevision(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
       base.values
         .convertAll(changes, ([index, change]) => {

@@ -74,8 +74,8 @@ export const presenceMarker = new Value(encodeString("", 0))
 export type ChangedBy = "import" | "migrate"
 
 /**
- * What a kind of collection adds to the base. Each hook but `evict` is first called after the constructor has
- * returned, so it may use objects that are made from the collection.
+ * The functions by which a kind of collection adapts the base. The constructor of `Collection` calls only `evict`. All
+ * other hooks are called later, so they may use objects that are made from the collection.
  */
 export interface Hooks {
   /** Makes the chore that removes expired values (`eviction` in `due/reminders.ts`). The constructor calls it. */
@@ -99,7 +99,10 @@ export interface Hooks {
   readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
   /** Replaces `Collection.examiner`, for a kind whose cells are not plain values of its Schema. */
   readonly examiner?: ((tx: TxView) => Examiner) | undefined
-  /** For `Migrations.removeUnreadable`. A kind without this hook has another way to remove a value unread. */
+  /**
+   * For `Migrations.removeUnreadable`. A kind needs no such hook if its own methods can remove a value without decoding
+   * it.
+   */
   readonly removal?: (() => Removal) | undefined
 }
 
@@ -108,7 +111,9 @@ export type Examiner = (item: Item) => boolean
 
 /** How items are removed without decoding them. */
 export interface Removal {
-  /** The prefixes of the items that no process holds. */
+  /**
+   * The key prefixes under which items may be removed. Items that a process is handling right now are not under them.
+   */
   readonly prefixes: ReadonlyArray<Key>
   /** Throws `StoreError` (`Undecodable`) if this process can't read the key of an item. */
   readonly checkKey?: ((key: Key) => unknown) | undefined
@@ -234,8 +239,9 @@ export class Collection<A> {
   }
 
   /**
-   * Makes an operation whose result does not come from decoded values, such as a size or keys. After a drop, the same
-   * cells may belong to another collection, and only values have a schema number that tells. So it reads the revision.
+   * Makes an operation whose result does not come from decoded values, such as a size or a list of keys. After a drop,
+   * the same cells may belong to a new collection with the same name. An operation that decodes values notices that by
+   * their schema numbers. This one can't, so it also reads the collection's revision, which a drop raises.
    */
   checkedOperation<B>(label: string, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
     return this.operation(label, (tx) => readWithFence(tx, this.registration.fenceIn(tx.store), run))
@@ -267,7 +273,10 @@ export class Collection<A> {
     return changes.some((change) => change.key === key)
   }
 
-  /** Returns `isMigration`, a field for the changes of a commit, if `migrate` has made that commit. */
+  /**
+   * Returns `{ isMigration: true }` if `migrate` has made this commit, otherwise `{}`. Change streams add it to each
+   * change.
+   */
   markOf({ changes }: CommitRecord): { readonly isMigration?: true } {
     return changes.some(({ key }) => key === this.migratedKey) ? { isMigration: true } : {}
   }
@@ -365,8 +374,9 @@ export class Collection<A> {
   }
 
   /**
-   * Records that the transaction treats an expired item as absent. A process whose clock is behind could still renew
-   * the item. So if the transaction writes, its commit removes the item, and conflicts with such a renewal.
+   * Records that the transaction treats an expired item as absent. Another process whose clock is behind may still see
+   * the item as alive, and extend its life. So if this transaction writes anything, its commit also removes the item.
+   * It then conflicts with such an extension, and only one of the two succeeds.
    */
   relyOnEnd(tx: TxView, item: Item): void {
     if (this.hooks.removeExpired !== undefined) noteExpiredRead(tx, this, item)
@@ -383,10 +393,12 @@ export class Collection<A> {
 }
 
 /**
- * Whether a value has expired by the clock of this attempt. A value expires without a commit, so a transaction that
- * waits for a change would miss that. So for a value that expires later, this asks to wake the transaction then.
+ * Whether a value has expired by the clock of this attempt. Expiry is not a commit, so it would not wake a transaction
+ * that waits for a change. If the value expires later, this function therefore asks the engine to wake the transaction
+ * at that time.
  *
- * If the result of an operation depends on the answer, use `Collection.isExpired` instead.
+ * If the result of an operation depends on the answer, use `Collection.isExpired` instead, which also calls
+ * `relyOnEnd`.
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   const expiry = expiryOf(value)

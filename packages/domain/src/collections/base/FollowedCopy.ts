@@ -40,7 +40,9 @@ const expiryKeyOf = ({ at, expiry }: Row<unknown, unknown>): Key => encodePart(e
 export class FollowedCopy<K, V> {
   /** The rows of the copy that expire, by their expiry time. */
   private readonly expiring = new OrderedKeys<Row<K, V>>()
-  /** The position of the last change. An expiry has no commit, so its element has this position. */
+  /**
+   * The position of the last change. When an entry expires there is no commit, so its `Evicted` reuses this position.
+   */
   private position: Pick<Commit, "version" | "index" | "origin"> = {
     version: 0,
     index: -1,
@@ -52,7 +54,10 @@ export class FollowedCopy<K, V> {
     return this.expiring.first("", "\xff")?.expiry
   }
 
-  /** Returns the first element, or the part of it with these rows. `rows` are in key order. */
+  /**
+   * Adds `rows`, which are in key order, to the copy, and returns a `Snapshot` of those that have not expired. For a
+   * large snapshot, the follower calls this several times and joins the results.
+   */
   begin(rows: ReadonlyArray<Row<K, V>>, version: Version, nowMillis: number): Snapshot<K, V> {
     this.position = { ...this.position, version }
     const entries: Array<readonly [K, V]> = []
@@ -69,6 +74,7 @@ export class FollowedCopy<K, V> {
   /** Returns the element for a change, or none if the change leaves the copy as it is. */
   apply({ after, before, commit }: RowChange<K, V>): ReadonlyArray<Followed<K, V>> {
     this.position = { version: commit.version, index: commit.index, origin: commit.origin }
+    // An old row with an expiry time is in the copy only if `expire` has not dropped it yet.
     const isInCopy = before !== undefined && (before.expiry === undefined || this.expiring.remove(expiryKeyOf(before)))
     if (after === undefined) return isInCopy ? [removalOf(before, commit)] : []
     this.add(after)
@@ -80,7 +86,7 @@ export class FollowedCopy<K, V> {
       : [{ _tag: "Added", key, ...commit, value }]
   }
 
-  /** Returns the elements for at most `limit` entries that have expired by a wall time. */
+  /** Drops at most `limit` entries that have expired by `nowMillis` from the copy, and returns an element for each. */
   expire(nowMillis: number, limit: number): ReadonlyArray<Followed<K, V>> {
     const expired: Array<Row<K, V>> = []
     this.expiring.forEach("", "\xff", (row) => row.expiry! <= nowMillis && expired.push(row) < limit)

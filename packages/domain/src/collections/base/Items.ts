@@ -119,10 +119,11 @@ export const filteredItems = (
 export const size = (base: Collection<any>, tx: TxView): number => {
   const all = tx.counter(base.sizeKey)
   if (all === 0) return 0
-  // This is the first read of the expiry index. If no item has an expiry time, that index is empty, and this read is
-  // all it costs.
+  // Look up the earliest expiry time. If no item has one, the expiry index is empty, and `size` needs no further read.
   const next = nextExpiry(base, tx, base.index)
   if (next === undefined || !hasExpired(tx, next)) return all
+  // The counter includes expired items that are still stored, so these are subtracted. The result changes again when
+  // the next item expires, and `noteLiveRead` tells the engine that time.
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) noteLiveRead(tx, later)
   scheduleEviction(tx, base.expiring!, next, "foreignWrite")
@@ -301,5 +302,5 @@ export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): nu
   return items.length
 }
 
-/** The key of the position after the last item of a `DList`. */
+/** The key of a `DList`'s counter that holds the position after its last item. */
 export const listEndKey = (base: Collection<any>): Key => base.meta + encodePart("end")

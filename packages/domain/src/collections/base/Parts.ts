@@ -32,10 +32,13 @@ export interface Division {
   readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
 }
 
-/** An object as its migration makes it. */
+/** The stored object, after a migration has converted it in memory. */
 interface Converted {
   readonly whole: unknown
-  /** Set if a newer version has stored the object, and `whole` lacks a part of it. Makes the error for a write. */
+  /**
+   * Set if a newer release has stored the object, and the conversion has dropped a part of it. Writing `whole` back
+   * would lose that part, and this function makes the error for such a write.
+   */
   readonly loss: (() => StoreError) | undefined
   readonly isBack: boolean
 }
@@ -150,7 +153,8 @@ export class Parts {
     const converted = this.migration(tx)
     if (converted === undefined) return undefined
     const { isBack, loss, whole } = converted
-    // An application that calls `migrate` with a plain migration wants what that migration says.
+    // Refuse to lose data. The exception is `Migrations.migrate` with a migration that is no `migrationBack`: there the
+    // application has explicitly asked to store the result of that migration.
     if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
     const cells = this.division.split(tx, whole)
     const { items } = this.base

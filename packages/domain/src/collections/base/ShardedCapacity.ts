@@ -75,8 +75,9 @@ export class ShardedCapacity {
       if (i === 1) tx.prefetch(this.keys, [])
       const key = this.keys[(first + i) % maxShards]!
       const free = tx.counter(key)
-      // A shard is negative if the engine has requeued an interrupted take, after other writers had used the capacity
-      // that this take freed. The other shards then promise too much, so the capacity is split anew.
+      // A shard can be negative. When a take is interrupted, the engine requeues its item and undoes the take's
+      // addition to a shard, although other writers may have used that capacity already. The other shards then hold
+      // more than is really free, so the capacity is split anew.
       if (free < 0) return wanted - missing + this.reserveAndSplit(tx, missing)
       if (free > 0) tx.add(key, -Math.min(free, missing))
       missing -= Math.min(free, missing)
@@ -107,7 +108,7 @@ export class ShardedCapacity {
     if (count > 0) tx.add(this.total, count)
   }
 
-  /** Counts fewer items. Reads nothing. */
+  /** Records that `count` items were removed, which frees their capacity. Reads nothing. */
   release(tx: TxView, count = 1): void {
     if (count > 0)
       tx.add(this.isBounded ? this.keys[this.releaseShard(tx)]! : this.total, this.isBounded ? count : -count)

@@ -53,7 +53,10 @@ class Follower<K, V> {
   private readonly key: KeyOf<K>
   private readonly span: KeySpan
   private readonly engine: Engine
-  /** Whether the collection may have been dropped, so that later changes may be those of its successor. */
+  /**
+   * Whether a commit has changed the collection's revision, as a drop does. Later changes may then belong to a new
+   * collection with the same name.
+   */
   private mayBeDropped = false
 
   constructor(base: Collection<V>, key: KeyOf<K>, span: KeySpan, engine: Engine) {
@@ -81,15 +84,16 @@ class Follower<K, V> {
       const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
       const queue = yield* Stream.toQueue(this.changesAfter(version), { capacity })
-      // This check comes after the subscription to the changes, which must begin while the store still remembers
-      // `version`.
+      // Subscribe first, and check afterwards. The check may take a round trip, and the subscription must begin while
+      // the store still remembers the commits after `version`.
       yield* this.checkNotDropped()
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.decode(written, version)
       const copy = new FollowedCopy<K, V>()
       const snapshot = copy.begin([], version, nowMillis)
       const parts: Array<typeof snapshot> = []
-      // In one piece, a million rows would block the process for seconds. A busy store forgets its commits in that time.
+      // Build the snapshot in parts, and yield in between. In one piece, a million rows would block the process for
+      // seconds. It would receive no changes in that time, and a busy store would forget them.
       for (const part of mergedParts(rows, changed, newRows.toSorted(byKey))) {
         parts.push(copy.begin(part, version, nowMillis))
         if (rows.length > decodedAtOnce) yield* Effect.yieldNow
@@ -146,7 +150,8 @@ class Follower<K, V> {
         const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
         if (this.mayBeDropped) yield* this.checkNotDropped()
         for (const change of hasChange ? yield* this.decodeChanges(stored) : []) elements.push(...copy.apply(change))
-        // A change that waits in the queue may prolong an entry. So time passes only up to the last change that was handled.
+        // A change that still waits in the queue may extend the life of an entry. So entries expire only up to the
+        // commit time of the last change that was handled here.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
         elements.push(...copy.expire(Math.min(handledMillis, yield* storeNow(backend)), decodedAtOnce))
         if (Arr.isArrayNonEmpty(elements)) return elements
@@ -158,7 +163,7 @@ class Follower<K, V> {
   private rowOf(tx: TxView, at: Key, stored: Value, version: Version): Row<K, V> {
     const base = this.base
     const expiry = expiryOf(stored)
-    // The process that wrote the entry may have ended. So this process removes the entry, too, if it has the right.
+    // The process that wrote the entry may have ended. So this process also schedules its eviction, if it may write.
     if (expiry !== undefined && base.expiring !== undefined) scheduleEviction(tx, base.expiring, expiry, "foreignWrite")
     const key = tryRead(() => this.key.decode(at, base.items.length))
     const entry = Result.flatMap(key, (key) =>
@@ -206,7 +211,7 @@ class Follower<K, V> {
 
 const byKey = (a: { readonly at: Key }, b: { readonly at: Key }): number => (a.at < b.at ? -1 : 1)
 
-/** Like `flat`, which takes several times as long. */
+/** Like `parts.flat()`, but several times faster. */
 const joined = <A>(parts: ReadonlyArray<ReadonlyArray<A>>): ReadonlyArray<A> => {
   const all: Array<A> = []
   for (const part of parts) for (const each of part) all.push(each)

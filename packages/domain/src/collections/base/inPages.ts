@@ -21,8 +21,8 @@ import type { Collection } from "./Collection.ts"
 type Results<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
 /**
- * How often a call without a read set starts over because it has lost its snapshot. A move of the store, a new epoch or
- * a gap in the changes causes that.
+ * How often a `readOnly` call, such as `count`, starts over because the version that it reads is no longer readable.
+ * That happens after a move of the store, a new epoch, or a gap in the change feed.
  */
 const maxLostSnapshots = 2
 
@@ -82,14 +82,17 @@ export interface RangePart {
   readonly lastKey?: Key | undefined
   /** Returns the cells of `range` that are this part. */
   within(range: SelectedRange): Range
-  /** Returns the rows of this part behind the offset. `find` must fill the limit of its range, unless that has no more rows. */
+  /**
+   * Reads the rows of this part with `find`, and leaves out those that the `offset` of the range skips. `find` must
+   * return as many rows as the limit of its range asks for, unless the range has no more.
+   */
   read<R extends { readonly key: Key }>(
     range: SelectedRange,
     find: (cells: Range) => ReadonlyArray<R>
   ): ReadonlyArray<R>
 }
 
-/** The first row behind the offset. A range with the limit 0 has none. */
+/** The part that is only the first row after those that `offset` skips. A range with the limit 0 has no such row. */
 export const firstRow: RangePart = {
   within: ({ end, limit = Infinity, offset = 0, reverse, start }) => ({
     start,
@@ -109,7 +112,10 @@ export class RangePage implements RangePart {
   /** Whether the call only reads, and returns few of the rows that it passes. `read` sets this for a large offset. */
   discardsRows = false
   readonly after: Key | undefined
-  /** The number of rows in earlier pages. `undefined` in the first try, whose rows are of use only if they are all. */
+  /**
+   * The number of rows in earlier pages. It is `undefined` in the first try of `inPages`, whose result is used only if
+   * the whole range fits into that one page.
+   */
   private readonly earlierRows: number | undefined
   private readonly length: number
 
@@ -137,6 +143,7 @@ export class RangePage implements RangePart {
     const isLast = rows.length < this.length || range.limit === (this.earlierRows ?? 0) + this.length
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
     this.discardsRows ||= (range.offset ?? 0) >= pageItems
+    // The first try has found that the range needs several pages. `inPages` starts over, so these rows are of no use.
     if (!isLast && this.earlierRows === undefined) return []
     const skipped = (range.offset ?? 0) - (this.earlierRows ?? 0)
     return skipped > 0 ? rows.slice(skipped) : rows
@@ -144,8 +151,8 @@ export class RangePage implements RangePart {
 }
 
 /**
- * Makes a call that reads a range, such as `entries`. `step` must call `read` of its page. Most ranges are short, so the
- * first try is a plain operation. If that finds a full page, the call starts over in a transaction.
+ * Makes a call that reads a range, such as `entries`. `step` must call `page.read`. Most ranges are short, so the first
+ * try is a single operation. If that fills its page, the call starts over, and reads all pages in one transaction.
  */
 export const inPages = <A>(base: Collection<any>, label: string, step: (page: RangePage) => Results<A>): Results<A> =>
   Effect.suspend(() => {

@@ -7,9 +7,10 @@
  * | `(name, null, "period", key)` | its `Period`, if it expires |
  * | `(name, false, expiry, key)` | the expiry index |
  *
- * An addition must know whether the count has expired, but would conflict with all others if it read the count. So the
- * expiry time has a cell of its own, which changes only once in a period. A process remembers that cell, and its commit
- * checks it. An addition thus costs one round trip.
+ * An addition must know whether the count has expired. If it read the count's cell for that, it would conflict with all
+ * other additions. So the expiry time has a cell of its own, the *period*, which changes only when the counter begins
+ * or ends. A process remembers that cell instead of reading it each time, and its commit checks that the cell is
+ * unchanged. An addition thus costs one round trip.
  */
 import type { Cell } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"

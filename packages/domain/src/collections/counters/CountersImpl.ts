@@ -33,7 +33,7 @@ export const checkInteger = (name: string, value: number): number => {
   )
 }
 
-/** How long `addAndGet` looks for a sum that its response lacks, in milliseconds. */
+/** How long `addAndGet` searches the change feed for the sum if the commit's response lacks it, in milliseconds. */
 const lostSumMillis = 10_000
 
 export class CountersImpl<K> implements ByKey<K, any> {
@@ -78,8 +78,9 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const endMillis = this.#base.expiry(tx, options?.timeToLive)
     const { known } = counter
     // `assume` saves the read of the period: it guesses that the cell is as this process last saw it, and the commit
-    // checks that. If the period is over, or is needed and unknown, another process has probably begun a new one. The
-    // guess would then cost a conflict, so the cell is read.
+    // checks that. A wrong guess costs a conflict, so we don't guess if another process has probably begun a new
+    // period. That is so if the period that we know is over, or if we know none although the counter has a time to
+    // live.
     const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
     if (isAlone && isLikely) assume(tx, counter.period, known?.cell)
     const period = cells.periodOf(tx, counter)
@@ -118,6 +119,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const add = (tx: TxView) => {
       const counter = this.#counterOf(tx, key)
       this.#add(tx, counter, delta, options, true)
+      // `isAnew`: this transaction has removed the expired count, so the new sum is just `delta`.
       return { count: counter.count, isAnew: tx.determines(counter.count) }
     }
     const { opening, store } = this.#base
@@ -138,7 +140,8 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const ranges = [{ start: count, end: successor(count) }]
       const changes = engine.patient.changes({ from: version - 1, ranges, values: true })
       const head = Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
-      // An error of this read would tell the caller that nothing was written.
+      // The addition is committed. An error of this read, such as `Unavailable`, would tell the caller that nothing was
+      // written. So it is dropped, and the caller gets the error below.
       const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, lostSumMillis), Option.none))
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!

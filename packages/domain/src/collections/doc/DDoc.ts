@@ -2,10 +2,12 @@
  * `DDoc`: a nested object in a store. Each leaf has a cell of its own, so writers of different parts rarely conflict.
  * `at` selects a part, and each part has the same methods as the whole.
  *
- * Structs and records are branches. Everything else is a leaf: an array, a union, a class, or an object with checks.
+ * The object is a tree. Its inner nodes are structs and records. Everything else is a leaf: an array, a union, a class,
+ * or an object with checks.
  *
- * Conflicts: `set` reads nothing, or the first leaf of the object around it, to see whether that exists. If it empties
- * a part of such an object, it reads one more leaf. `get` reads what it returns.
+ * Conflicts: `get` reads what it returns. `set` reads no leaf, unless the part is inside an optional object or an entry
+ * of a record. Then it reads the first leaf of that object, to see whether the object exists. If it removes a part
+ * there, it reads one more leaf, to see whether the object becomes empty.
  * Cost: one cell per leaf. Reading or setting a part costs as much as it contains.
  */
 import type * as Effect from "effect/Effect"
@@ -99,12 +101,12 @@ export interface DDoc<in out A, out R = Store> {
 export interface MakeOptions<S extends Schema.Constraint, Id> {
   /** Schema of the whole object: a struct or a record. */
   readonly value: S & SchemaHint
-  /** The object until its first change. It is stored then. */
+  /** The value of the object before its first write. That write stores it. */
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Each converts the whole object. The first write stores the result. From then on an old process can only replace the
-   * whole object.
+   * Each migration converts the whole object, and the first write stores the result. From then on, a process of the old
+   * release can't read the object or write a part of it. It can only replace the whole object.
    */
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
@@ -237,7 +239,7 @@ class Impl<A> implements DDoc<A, any> {
     return this.#join(items, (codec, value, key) => this.#base.values.decode(tx, value, key, codec))
   }
 
-  /** Records that the transaction has read past a leaf that only a newer release knows. */
+  /** Records that the transaction has skipped a leaf that only a newer release knows. */
   #noteUnknown(tx: TxView, { key, value }: Item): void {
     let around = this.#location.node
     for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
@@ -343,8 +345,9 @@ class Impl<A> implements DDoc<A, any> {
    * Prepares a write of this part. `isEmptied` says that the part will have no leaves afterwards.
    * - Fails if the object around the part is absent.
    * - Stores the initial object, if this is the first write. Migrates the stored object, if it needs that.
-   * - Keeps the optional object around the part in existence. That object gets its `{}` cell when it loses its last
-   *   leaf, and loses that cell when it gets a leaf.
+   * - Keeps the optional object around the part in existence. An optional object without any cell would read as absent.
+   *   So when it loses its last leaf, it gets a cell with the value `{}`. That cell is deleted when it gets a leaf
+   *   again.
    */
   #prepare(tx: TxView, isEmptied: boolean): void {
     const { optional, prefix } = this.#location
@@ -398,8 +401,9 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   /**
-   * New leaves may be the copy of a part that this process sees incompletely, as when an entry of a record gets another
-   * key. So the transaction can't also remove such a part.
+   * Called when a write adds leaves. They may be a copy of another part that this transaction has read, as when it
+   * renames an entry of a record. If that part has leaves that only a newer release knows, the copy lacks them. So this
+   * records a possible copy, and the transaction fails if it also removes the original.
    */
   #noteNewLeaves(tx: TxView): void {
     for (const seen of newerReads.below(tx, this.#base.items)) noteHalfOfMove(seen, "isCopied")

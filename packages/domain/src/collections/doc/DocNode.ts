@@ -1,5 +1,5 @@
 /**
- * Divides the Schema of a `DDoc` into the parts that are stored separately. Structs and records are branches.
+ * Divides the Schema of a `DDoc` into the parts that are stored separately. Structs and records are the inner nodes.
  * Everything else is a leaf, which has a cell of its own in the store: an array, a union, a class, or an object with
  * checks.
  *
@@ -14,11 +14,11 @@ import { Codec } from "../../schema/Codec.ts"
 
 const Empty = Schema.Struct({})
 
-/** One part of a `DDoc`'s Schema: a branch with its fields or entries, or a leaf. */
+/** One part of a `DDoc`'s Schema: a leaf, or an inner node with its fields or entries. */
 export class DocNode {
   readonly isOptional: boolean
   readonly schema: Schema.Constraint
-  /** The codec of a leaf. `undefined` for a branch. */
+  /** The codec of a leaf. `undefined` for a struct or a record. */
   readonly codec: Codec<any> | undefined
   readonly fields = new Map<string, DocNode>()
   /** For a record, the node of all its entries. */
@@ -80,7 +80,10 @@ export class DocNode {
   }
 }
 
-/** The object of `Schema.optional(object)`, which is a union with `undefined`. */
+/**
+ * For `Schema.optional(object)`, which is a union with `undefined`, returns the object. Returns other Schemas
+ * unchanged.
+ */
 const unwrapOptional = (ast: SchemaAST.AST): SchemaAST.AST => {
   if (!SchemaAST.isUnion(ast) || ast.checks !== undefined) return ast
   const [object, ...others] = ast.types.filter((type) => !SchemaAST.isUndefined(type))

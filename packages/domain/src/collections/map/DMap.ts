@@ -158,7 +158,10 @@ type TimeToLive<TS> = [keyof TS] extends [never]
     ? Duration.Input
     : "A map with totals can't have a time to live"
 
-/** `IS` and `TS` have the `fields` or the `key` of each index and total, and `US` the `unique` of each index. */
+/**
+ * The options of `indexed`. The compiler infers the last three type parameters, which are records by name: `IS` has the
+ * `fields` or the `key` of each index, `TS` those of each total, and `US` the `unique` of each index.
+ */
 export interface IndexedOptions<
   KS extends Schema.Constraint,
   VS extends Schema.Constraint,
@@ -181,17 +184,19 @@ export interface IndexedOptions<
  * Makes a map with indexes, which `by` contains: `users.by.email.get("ada@example.org")`. They are always up to date,
  * in any transaction. An operation that changes an entry also changes one cell per index key.
  *
- * **Totals** count the entries of each key, and add up an amount: `orders.totals.sales.get("ada")`. What follows holds
- * for them, too. A map with totals refuses a time to live: this function throws `RangeError` for the map's, and a write
- * with its own fails with `InvalidInput`.
+ * **Totals** count the entries of each key, and add up an amount: `orders.totals.sales.get("ada")`. What the next
+ * paragraphs say about indexes also holds for totals. A map with totals can't have entries that expire. So this
+ * function throws `RangeError` if the map has a `timeToLive`, and a write with a `timeToLive` fails with
+ * `InvalidInput`.
  *
  * **Changes.** The store records how each index was built. It is built anew if you change its `fields`, `key`, `unique`
  * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
  * So does deleting a migration.
  *
- * **Builds.** The first use of the map starts the build of its new indexes. One process builds in the background, and another
- * goes on if that one dies. Reads of such an index wait. So do writes, if it is unique or follows a migration. A time limit ends
- * only the wait. `Migrations.layerCheck` waits for the builds before a process serves.
+ * **Builds.** The first use of the map starts the build of its new indexes. One process builds in the background, and
+ * another goes on if that one dies. Reads of the index wait for the build. Writes wait only if the index is unique, or
+ * is built because of a new migration. If a waiting call times out, the build goes on. `Migrations.layerCheck` waits
+ * for the builds before a process serves.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
  * you can roll back. A process that can't update an index records which entries it changes, and the next reader catches
@@ -254,7 +259,9 @@ export const indexed = <
 const mapValues = <A, B>(record: Readonly<Record<string, A>>, f: (value: A, name: string) => B): Record<string, B> =>
   Object.fromEntries(Object.entries(record).map(([name, value]) => [name, f(value, name)]))
 
-/** Gives an index or a total by fields its `key` and `of`. Throws `RangeError`. */
+/**
+ * Derives `key` and `of` for an index or a total that is declared by `fields`. Throws `RangeError` for invalid options.
+ */
 const withKeys = (given: IndexOptions<any, any, any>, value: Schema.Constraint, label: string): Keyed<any, any> => {
   const { fields, key, of } = given
   if (fields === undefined && key !== undefined && of !== undefined) return { ...given, key, of }
@@ -398,8 +405,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
     const all = Array.from(entries)
     const written = this.#setMany(all, options)
     if (all.length < 2 || !this.#indexes.declared.some(({ definition }) => definition.isUnique)) return written
-    // An entry may take a unique key that a later entry of the same call gives up, so `written` fails with `NotUnique`.
-    // That is rare. So only after this error does the call remove all old entries first, and write again.
+    // One entry may take a unique key that a later entry of the same call gives up, as when two users swap their email
+    // addresses. Writing them in order then fails with `NotUnique`, although the result would be valid. That is rare.
+    // So only after this error does the call remove all the old entries first, and then write again.
     const afterRemoval = Effect.gen({ self: this }, function* () {
       yield* this.removeMany(all.map(([key]) => key))
       yield* this.#setMany([...new Map(all.map((entry) => [this.cellKey(entry[0]), entry])).values()], options)
@@ -491,7 +499,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
       const cellKey = this.cellKey(key)
       return change(tx, cellKey, this.#indexes.readToWrite(tx, cellKey))
     }
-    // With indexes, `readToWrite` fetches further keys in the same round trip.
+    // `firstReads` tells the engine which key to fetch before the operation runs. With indexes it is left out, because
+    // `readToWrite` fetches that key together with others.
     const firstReads = this.#indexes.declared.length > 0 ? undefined : () => ({ keys: [this.cellKey(key)], ranges: [] })
     return this.base.operation(label, run, this.base.opening, firstReads)
   }

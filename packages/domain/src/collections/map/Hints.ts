@@ -3,9 +3,9 @@
  * can't read. Without their index keys, one such value might belong to any result, and would fail all reads of the
  * index.
  *
- * The later release knows these keys if it declares the index alike, and its migrations change the keys of no entry.
- * The build of its own generation tests that. Its writers then leave a *hint* for each pending entry of the earlier
- * generation: a cell with the index keys of the new value.
+ * The later release knows these keys if it declares the index in the same way, and if its migrations change the index
+ * keys of no entry. It tests that while it builds its own generation. When it then writes an entry, it leaves a *hint*
+ * in the earlier release's generation: a cell with the index keys of the new value.
  *
  * The invariant: a hint belongs to the entry's current value. So a writer that can't give a hint removes the old one.
  *
@@ -21,14 +21,17 @@ import type { Collection } from "../base/Collection.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexRecords, jsonOf, jsonValue } from "./IndexRecords.ts"
 
+/** A hint which says that the index keys are unknown. It reads as if there were no hint. */
 const unknownKeys = jsonValue(null)
 
 const hintKey = ({ items, meta }: Collection<any>, generation: Generation, cellKey: Key): Key =>
   cellPrefix(meta, "hint", generation) + cellKey.slice(items.length)
 
 /**
- * Sets or removes the hint of an entry. An interrupted take writes back the cells that it has deleted. So the deletion
- * for a removed entry names the hint's value, or `unknownKeys` if this process has none.
+ * Sets the hint of an entry, or deletes it if `hint` is `undefined` or the entry is removed.
+ *
+ * A deletion passes a value to `tx.delete`. If the removal of the entry is interrupted, the engine writes the entry
+ * back, and this cell with that value (`TakenItems.ts`).
  */
 export const setHint = (
   tx: TxView,
@@ -89,10 +92,11 @@ export class Hints {
   /**
    * Called after pending entries were indexed, to keep their hints and their cells consistent.
    *
-   * Two earlier releases share a generation even if only one has a migration back, which converts the later release's
-   * values. That migration may give other index keys than the hint. So a process with the migration corrects the hint.
-   * A process without it records which schemas it has indexed by hints, and releases that can migrate these then get a
-   * generation of their own.
+   * Two earlier releases may share this generation although only one of them has a `migrationBack` for the later
+   * release's values. That migration may give other index keys than the hint does. So:
+   * - A process that has the migration overwrites the hint with the keys that it has computed.
+   * - A process without it records the schemas whose values it has indexed by hints. A release that can migrate such
+   *   values then no longer chooses this generation, and builds its own (`IndexRecords.find`).
    */
   afterIndexing(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
     if (!this.mayExist(tx)) return

@@ -2,11 +2,15 @@
  * Reads and writes the cells of one generation of an index. `MapIndexes.ts` calls it for each change of an entry, and
  * `indexReads.ts` for each read. `of` is the function of the index that gives an entry's index keys.
  *
- * The key of each cell has an index key, and then the key of an entry. So the cells are in the order of the index keys.
- * In a unique index, the cell has only the index key, and its value names the entry, the *owner*. So checking a unique
- * key reads one cell. Stored entries may still share a unique key, as after an import. Such a *duplicate* has the
- * longer form, and a cell that records this *flaw*. A key with a null field is not unique, so it always has the longer
- * form.
+ * There are two forms of index cell:
+ * - Usually the cell's key is the index key, followed by the key of the entry. So the cells are in the order of the
+ *   index keys.
+ * - In a unique index, the cell's key is only the index key, and its value names the entry, the *owner*. So checking a
+ *   unique key reads one cell. A write that gives an entry a unique key *claims* that key.
+ *
+ * Stored entries may still share a unique key, as after an import. Each but the owner is a *duplicate*. It gets a cell
+ * of the usual form, and another cell that records this *flaw*. An index key with a null field need not be unique, so
+ * it always has the usual form.
  *
  * The invariants: each entry has all its index cells, or is *pending*: a `todo` cell says that it has changed. A writer
  * that can't compute the cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *stale
@@ -49,7 +53,7 @@ import type { Keyed } from "./MapTypes.ts"
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
 
-/** How many cells of a unique key with duplicates are read at first. */
+/** How many cells `otherHolder` reads at first for a unique key, if the index has duplicates. */
 const holdersPerRead = 4
 
 /** Most index cells of one entry that `compare` looks for. */
@@ -58,7 +62,7 @@ const maxComparedCells = 4
 /** Most stale flags that a read fetches. If there are more, it compares all its cells with their entries. */
 const maxReadStaleFlags = 256
 
-/** How far the clocks of two processes may differ before a comparison takes that for a missing unique key. */
+/** By how many milliseconds the clock of another writer may be ahead of ours. See `mayHaveExpired`. */
 const maxSkewMillis = 1_000
 
 const noCells: EntryCells = new Set()
@@ -85,11 +89,14 @@ export interface Row {
  * How an index cell fits its entry:
  * - `current`: the entry has this index key.
  * - `trusted`: this process can't compute the entry's keys, so it trusts the process that wrote the cell.
- * - `expired`, `hidden`: reads skip the cell, but must not remove it. In a hidden entry, a newer release may see other keys.
+ * - `expired`: the entry has expired. Reads skip the cell, but must not remove it.
+ * - `hidden`: this process finds other keys for the entry, but can't be sure, for example because a newer release has
+ *   written the value. Reads skip the cell, but must not remove it.
  * - `stale`: the entry is gone or has other keys now. The cell can be removed.
  */
 type Status = "current" | "trusted" | "expired" | "hidden" | "stale"
 
+/** Whether a read returns the entry of a cell with this status. */
 const counts = (status: Status): boolean => status === "current" || status === "trusted"
 
 /** The key of an entry, for messages. */
@@ -111,15 +118,13 @@ export class IndexCells<K, V> {
   /** Prefix of the index cells. The index key follows it. */
   readonly cells: Key
   /**
-   * Prefix of the `todo` cells of pending entries. The suffix of an entry follows it, which another process has changed
-   * or which could not be indexed.
+   * Prefix of the `todo` cells, which the suffix of an entry follows. Such a cell marks the entry as pending: another
+   * process has changed it, or it could not be indexed.
    */
   readonly changedEntries: Key
   /** Prefix of the stale flags. */
   readonly staleFlags: Key
-  /**
-   * Prefix of the records of flaws. The suffix of an entry follows it, which shared a unique key when it was indexed.
-   */
+  /** Prefix of the flaw cells, which the suffix of an entry follows. That entry was a duplicate when it was indexed. */
   readonly flawedEntries: Key
   /** The range that tells whether a unique index may have duplicates. */
   readonly firstFlaw: CellRange
@@ -136,9 +141,12 @@ export class IndexCells<K, V> {
    * nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
-  /** Called by a read that stale flags make slower, to have the stale cells removed. */
+  /** A read calls this when it finds stale flags, which slow it down. `MapIndexes` then removes the stale cells. */
   onStaleFlags: (tx: TxView) => void = () => {}
-  /** Called by a request that meets many pending entries. Its time limit may end it before it has indexed them. */
+  /**
+   * A request calls this when it finds many pending entries. `MapIndexes` then indexes them in the background, because
+   * the request may time out before it has indexed them all.
+   */
   onBacklog: (tx: TxView) => void = () => {}
   private readonly entryKey: KeyOf<K>
   private readonly options: Keyed<K, V>
@@ -170,7 +178,9 @@ export class IndexCells<K, V> {
     this.indexKeys = new IndexKeys((tx, cellKey, value) => this.partsOf(tx, cellKey, value))
   }
 
-  /** Whether only one entry may have the index key with which a cell or a record begins. */
+  /**
+   * Whether only one entry may have the index key with which `cell` begins. `cell` may also be a record (`recordsOf`).
+   */
   isUniqueCell(cell: Key): boolean {
     if (!this.isUnique || this.nullableFields.length === 0) return this.isUnique
     // The cast is right, because only an index of several fields has nullable ones.
@@ -187,8 +197,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns the index cells of an entry, or the reason why this process can't compute them. Throws if a new value has
-   * no valid index keys.
+   * Returns the index cells of an entry, or the reason why this process can't compute them. `isNew` says that the value
+   * is being written now. If such a value has no valid index keys, this throws.
    */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
@@ -224,7 +234,10 @@ export class IndexCells<K, V> {
     return Result.getOrThrow(this.cellsOf(tx, cellKey, value, true))
   }
 
-  /** Returns the encoded index keys of an entry even if they can't be stored, as when they are too long. Else `undefined`. */
+  /**
+   * Returns the encoded index keys of an entry, even if they are too long to be stored. Returns `undefined` if the
+   * entry can't be decoded, or `of` gives no valid keys.
+   */
   wantedCellsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<Key> | undefined {
     const entry = this.decodeEntry(tx, cellKey, value)
     if (Result.isFailure(entry)) return undefined
@@ -234,13 +247,16 @@ export class IndexCells<K, V> {
     return Result.getOrUndefined(Result.try(encode))
   }
 
-  /** Whether a migration converts a value, and its cells were not those `found` before that. */
+  /**
+   * Whether a migration changes the index keys of a stored value. `found` has the cells of the value after the
+   * migration. This computes them for the unconverted value too, and compares the two.
+   */
   isChangedByMigration(tx: TxView, cellKey: Key, value: Value, found: Result.Result<EntryCells, StoreError>): boolean {
     const { items, values } = this.base
     const reading = values.readingOf(tx, schemaNumberOf(value.bytes))
     if (reading?.how !== "migrate" || reading.isNewer || Result.isFailure(found)) return false
     const { codec } = reading.migrations[0]!
-    // The earlier release declares the index alike, so this process's `of` stands for that of the release.
+    // The earlier release declares the index in the same way. We don't have its `of`, so we use our own.
     const before = Result.try(() =>
       this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.entryKey.decode(cellKey, items.length))
     )
@@ -259,14 +275,15 @@ export class IndexCells<K, V> {
     return cell.length + cellKey.length - this.base.items.length
   }
 
-  /** Whether `encode` may use the key of an entry. */
+  /** Whether `encode` may use the key of an entry. It does not if `of` declares only one parameter, the value. */
   protected get needsEntryKey(): boolean {
     return this.options.of.length !== 1
   }
 
   /**
-   * Like `cellsOf`, for a caller that goes on to read these cells. Its operation runs again after that fetch. If `of` then
-   * gave other keys, as with a clock in it, the operation would fetch for ever. So an attempt computes them once.
+   * Like `cellsOf`, but computes the cells only once per attempt. It is for a caller that goes on to read these cells.
+   * The engine then fetches them, and runs the operation again. If `of` gave other keys each time, for example because
+   * it reads a clock, the operation would fetch for ever.
    */
   cellsToRead(tx: TxView, cellKey: Key, value: Value | undefined): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
@@ -318,8 +335,9 @@ export class IndexCells<K, V> {
   // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
-   * Updates the index for the change of one entry. `after` are the cells of `next`. Before it checks unique keys, it calls
-   * `beforeClaim` with their cells. Throws `StoreError` (`NotUnique`).
+   * Updates the index for an entry that changes from `old` to `next`. `after` has the index cells of `next`. If the
+   * entry claims unique keys, this first calls `beforeClaim` with their cells, and then checks them. Throws
+   * `StoreError` (`NotUnique`) if another entry has one of them.
    */
   update(
     tx: TxView,
@@ -331,8 +349,8 @@ export class IndexCells<K, V> {
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
     const known = this.isUnique ? this.cellsToRead(tx, cellKey, old) : this.cellsOf(tx, cellKey, old)
-    // This process can't index the old value, so the entry may be pending, without index cells. Its `todo` cell is deleted with
-    // its value, so that an interrupted take can write it back.
+    // This process can't index the old value, so the entry may be pending, without index cells. Delete its `todo` cell.
+    // The deletion names the cell's value, so that the cell comes back if an interrupted take puts the entry back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.isNewer(tx, old))
@@ -352,18 +370,26 @@ export class IndexCells<K, V> {
     for (const cell of added) this.add(tx, cell, entrySuffix, !hasCells)
   }
 
-  /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
+  /**
+   * Deletes an index cell. Each deletion names the cell's value, so that the engine can write the cell back if the
+   * removal of the entry is interrupted (`TakenItems.ts`).
+   */
   private remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
     if (!this.isUniqueCell(cell)) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
-    // The entry is a duplicate, or is only pending, or has lost the key when it expired. If it comes back, it must be pending.
+    // The entry does not own this key: it is a duplicate, or is still pending, or has lost the key when it expired. If
+    // an interrupted take puts the entry back, it must be indexed anew. Deleting its `todo` cell with a value achieves
+    // that, because the engine then writes that cell back, too.
     if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     if (this.hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }
 
-  /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
+  /**
+   * Writes an index cell. For a unique key, the entry becomes the owner if the key is free, or if its owner is stale or
+   * has expired. Otherwise the entry is stored as a duplicate.
+   */
   private add(tx: TxView, cell: Key, entrySuffix: Key, mayBeDuplicate: boolean): void {
     if (!this.isUniqueCell(cell)) return tx.set(cell + entrySuffix, presenceMarker)
     const value = tx.get(cell)
@@ -475,8 +501,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Writes records while the generation is `building`. Their entries may have changed since, and then are pending and
-   * flagged.
+   * Writes records while the generation is `building`. An entry may have changed since the build has read it. That does
+   * no harm: its writer has marked it as pending, and has set its stale flag.
    */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
     const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
@@ -488,7 +514,8 @@ export class IndexCells<K, V> {
     for (const [cell, entrySuffix] of pairs) {
       const owner = tx.get(cell)
       if (owner === undefined) tx.set(cell, ownerValue(entrySuffix))
-      // One of the two may be stale. The catch-up after the build compares both with their entries.
+      // Two entries seem to share a unique key, but one of them may have changed since the build has read it. So mark
+      // this entry as pending. After the build, it is indexed again, and that reads both entries.
       else if (ownerIn(owner) !== entrySuffix) tx.set(this.changedEntries + entrySuffix, presenceMarker)
     }
   }
@@ -500,6 +527,7 @@ export class IndexCells<K, V> {
     return rest.filter((record) => tx.get(record) === undefined).map((record) => this.splitRecord(record)[1])
   }
 
+  /** Leaves out the records that the store has as the owner of a unique key. */
   private withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const pairs = records.map((record) => this.splitRecord(record))
     tx.prefetch(
@@ -513,8 +541,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns those of some entries that lack an index cell and are not pending. By the invariant, a different `of` must have
-   * indexed them. It looks for at most `maxCells` cells of each.
+   * Returns those of the given entries that lack an index cell although they are not pending. By the invariant, that
+   * can only mean that a different `of` has indexed them. Looks for at most `maxCells` cells of each entry.
    */
   missingAmong(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = Infinity): ReadonlyArray<Key> {
     const { items } = this.base
@@ -576,7 +604,7 @@ export class IndexCells<K, V> {
     return { key: cell.key, part, next, entrySuffix, cellKey: this.base.items + entrySuffix }
   }
 
-  /** Fetches what `statusOf` reads: the entries, and the cells of the owners beside duplicates. */
+  /** Fetches what `statusOf` reads: the entries, their hints, and for each duplicate the cell of its key's owner. */
   private prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
     const keys = rows.map(({ cellKey }) => cellKey)
     for (const hint of this.hints.toFetch(keys)) keys.push(hint)
@@ -591,7 +619,7 @@ export class IndexCells<K, V> {
     if (value === undefined) return "stale"
     if (this.base.isExpired(tx, value, cellKey)) return "expired"
     if (next < key.length && this.isUniqueCell(key)) {
-      // The entry was a duplicate once, and has got the key again since.
+      // This is the cell of a duplicate. If the entry has since become the owner of the key, the cell is left over.
       const owner = tx.get(key.slice(0, next))
       if (owner !== undefined && ownerIn(owner) === entrySuffix) return "stale"
     }
@@ -615,7 +643,10 @@ export class IndexCells<K, V> {
     }))
   }
 
-  /** The ranges that `rows` reads besides its own: the stale flags, and the first expiry time of the map. */
+  /**
+   * The ranges that `rows` reads to learn whether it can trust the index cells: the stale flags, and the first cell of
+   * the map's expiry index.
+   */
   get doubts(): readonly [staleFlags: CellRange, firstExpiry: CellRange] {
     return [
       { ...rangeWithin(this.staleFlags), limit: maxReadStaleFlags },
@@ -624,8 +655,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Like `matches`, without the entries. It decodes only those that have a stale flag. It reads the others only while
-   * an expired entry waits for its removal.
+   * Like `matches`, but returns only the index cells, and avoids reading their entries. It decodes an entry only if
+   * that has a stale flag. It reads the other entries only while the map has an expired entry that is not removed yet.
    */
   rows(tx: TxView, range: CellRange): ReadonlyArray<Row> {
     const { doubts } = this
@@ -644,7 +675,10 @@ export class IndexCells<K, V> {
     return this.find(tx, range, (row) => hasExpiredEntry || isFlagged(row), statusOf)
   }
 
-  /** Returns the rows of a range that count. Removes some of the stale cells that it passes, so that they don't pile up. */
+  /**
+   * Returns the rows of a range whose status is `current` or `trusted`. Also removes some of the stale cells that it
+   * passes, so that they don't pile up.
+   */
   private find(
     tx: TxView,
     range: CellRange,
@@ -692,7 +726,10 @@ export class IndexCells<K, V> {
     return stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
   }
 
-  /** Compares cells with their entries. The transaction has only peeked at them, so this reads them again. */
+  /**
+   * Compares cells with their entries, and groups them by status. The caller has got the cells by `tx.peek`, which does
+   * not add them to the read set. So this reads them again.
+   */
   private byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
     const keys = cells.map(({ key }) => key)
     tx.prefetch(keys, [])

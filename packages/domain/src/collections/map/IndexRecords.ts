@@ -45,7 +45,10 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly isOnTrial?: true | undefined
   /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
-  /** Set if the build may have met a flaw, or ran ahead of its release. A flaw then stops `layerCheck`, until one passes. */
+  /**
+   * Set if the build may have met a flaw, or if the index was built before its release was deployed. While this is set,
+   * a flaw makes `Migrations.layerCheck` fail. A check that passes clears it.
+   */
   readonly mayHaveFlaws?: true | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
@@ -64,7 +67,10 @@ export interface BuildProgress {
   readonly lease?: { readonly clientId: string; readonly untilMillis: number } | undefined
 }
 
-/** An entry for which two versions of `of` give different keys. `hash` is that of its index keys at `version`. */
+/**
+ * An entry for which two versions of `of` give different keys. `hash` is the hash of the index keys that it had when
+ * its cell had this `version`.
+ */
 export interface Witness {
   readonly entrySuffix: Key
   readonly version: Version
@@ -75,7 +81,10 @@ export interface Witness {
 export interface Mending {
   /** The generation that is replaced. */
   readonly id: number
-  /** A process with the other `of` has the same definition. It learns from these entries that it must not use the cells. */
+  /**
+   * A process with the other `of` has the same definition, so it would choose the new generation too. It computes the
+   * keys of these entries, finds that they differ, and so learns that it must not use the cells.
+   */
   readonly witnesses: ReadonlyArray<Witness>
 }
 
@@ -117,7 +126,7 @@ export interface Declared<K, V> {
   readonly codeWithoutMigrations: number
 }
 
-/** A generation remembers so many fingerprints, the latest ones. */
+/** The most fingerprints that a generation remembers. It keeps the latest ones. */
 const maxVerifiedCode = 16
 
 const none: ReadonlyArray<Generation> = []
@@ -211,6 +220,8 @@ export class IndexRecords {
     return named.find(({ id }) => {
       const stored = this.definitionOf(tx, id)
       if (stored === undefined || !fits(stored, own)) return false
+      // If values were indexed by hints, and this process can migrate them, it may compute other keys for them than the
+      // hints had. It then needs another generation (`Hints.afterIndexing`).
       return !stored.hintedSchemas?.some((number) => this.base.values.readingOf(tx, number)?.how === "migrate")
     })
   }
@@ -254,9 +265,9 @@ export class IndexRecords {
   }
 
   /**
-   * Returns the generations of earlier releases that declare this index alike. A new generation gives them hints,
-   * unless its build finds that a migration changes a key. In an empty map the build could not find that out, so there
-   * are none.
+   * Returns the generations of earlier releases that declare this index in the same way. Writers that use the new
+   * generation leave hints in them, unless its build finds that a migration changes an index key. In an empty map the
+   * build has nothing to test that on, so the result is empty.
    */
   predecessorsOf(tx: TxView, declared: DeclaredDefinition): ReadonlyArray<Generation> {
     const alike = this.ofEarlierReleases(tx).filter(
@@ -274,7 +285,10 @@ export class IndexRecords {
     return this.hintedBy(tx, id).length > 0
   }
 
-  /** Records that an entry has other keys in generation `id` than in an earlier release. */
+  /**
+   * Makes the users of generation `id` stop leaving hints, because an entry has other keys there than in an earlier
+   * release.
+   */
   stopHints(tx: TxView, id: number): void {
     for (const earlier of this.hintedBy(tx, id))
       this.change(tx, earlier.id, { hintsFrom: earlier.hintsFrom!.filter((each) => each !== id) })
@@ -298,7 +312,10 @@ export class IndexRecords {
     this.amend(tx, id, { verifiedCode: verifiedCode.slice(-maxVerifiedCode), isOnTrial: undefined })
   }
 
-  /** Records that a generation does not fit code that has used it. So it may not fit any other code either. */
+  /**
+   * Records that code has failed its trial. That code has already written to the generation, so the cells may no longer
+   * fit any other code either. All fingerprints therefore lose their verification.
+   */
   setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
     const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]
     this.amend(tx, id, { verifiedCode: [], refutedCode: refutedCode.slice(-maxVerifiedCode) })
@@ -325,8 +342,9 @@ export class IndexRecords {
   }
 
   /**
-   * For an import that empties the map in steps. Between two steps, cells and counters no longer fit the entries, and a
-   * reader can't tell. So each step gives up the generations, and the last one removes their records. Readers build them anew.
+   * Gives up all generations, for an import that empties the map in several transactions. Between two of these, the
+   * index cells and counters don't fit the entries, and a reader could not tell. So each step marks the generations as
+   * `dropping`, and the last step, with `isMapEmpty`, removes them from the list. Readers then build them anew.
    */
   abandon(tx: TxView, isMapEmpty: boolean): void {
     for (const generation of this.list(tx)) {

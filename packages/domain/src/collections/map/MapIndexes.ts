@@ -58,14 +58,14 @@ import { removeStaleCells } from "./staleCells.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 
 /**
- * The text of `of` does not show the functions that it calls. So each process checks so many entries at each end of the
- * map, to see whether its own `of` gives the stored index keys.
+ * How many entries at each end of the map a process checks, to see whether its own `of` gives the stored index keys.
+ * Comparing the text of `of` is not enough, because a function that it calls may have changed.
  */
 const sampleItems = 16
 
 /**
- * Beside another release, stale cells keep appearing, so the search for them would run all the time. After each search,
- * the process therefore pauses this many times as long as the search took.
+ * While another release writes to the map, stale cells keep appearing, so the search for them would run all the time.
+ * After each search, the process therefore pauses this many times as long as the search took.
  */
 const restFactor = 4n
 
@@ -78,7 +78,10 @@ export interface Declarations<K, V> {
 /** Changes the cells that one generation has for an entry. */
 type Update = (cellKey: Key, before: Value | undefined, after: Value | undefined) => void
 
-/** Returns the cells of the value that is being written, if `prepare` has computed them. It has fetched all unique keys. */
+/**
+ * Returns the cells that an index has for the value that is being written, if `prepare` has computed them already. If a
+ * write has such a function, `prepare` has also fetched the cells of all its unique keys.
+ */
 type Prepared<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
 
 /** What this process uses in one store. */
@@ -144,12 +147,14 @@ export class MapIndexes<K, V> {
       if (base.timeToLiveMillis !== Infinity)
         throw new RangeError(`${total} can't count entries that expire. Remove the total, or the map's timeToLive`)
     }
+    // Most maps have no index, so writers expect that there is no list of generations. The opening of the map then
+    // reads that key too, which saves the first write a round trip.
     if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
   }
 
   /**
-   * Waits until one index is complete, or without a name all that a write needs. The caller's transaction then restarts, to
-   * see them.
+   * Waits until the index `name` is built and up to date. Without a name, waits for all indexes that a write needs. If
+   * the caller is in a transaction, that transaction then restarts, because its snapshot is from before the build.
    */
   catchUp(name?: string): Effect.Effect<void, StoreError, any> {
     const wanted = this.operation((tx) =>
@@ -213,8 +218,9 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Makes an operation that checks the map's Schema first, but does not open its indexes. Opening the indexes consists
-   * of such operations, and so do all passes. They leave no entries and no index cells in the read cache.
+   * Makes an operation that checks the map's Schema first, but does not open its indexes. It is for the work on the
+   * indexes themselves: opening, building and verifying them. Such work reads much of the map once, so the operation
+   * evicts the entries and index cells from the read cache when it ends.
    */
   operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     const { items, meta, store } = this.base
@@ -239,14 +245,17 @@ export class MapIndexes<K, V> {
    * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index, which an
    *   update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
-   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get pending
-   *   entries.
+   *   are. It also leaves the indexes of the previous release alone, because it drops these at its end
+   *   (`IndexUpkeep.prepare`). In all other generations, the entry becomes pending.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     for (const update of this.updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
   }
 
-  /** Checks the indexes, and returns what a change of an entry must do for them. That holds until the operation ends. */
+  /**
+   * Returns the functions that a change of an entry must call to update the generations. They are valid until the
+   * operation ends. Throws `outdatedIndex` if new values need a unique index that is not ready.
+   */
   private updatesIn(
     tx: TxView,
     hasNewValues: boolean,
@@ -279,6 +288,7 @@ export class MapIndexes<K, V> {
   private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
     // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look again.
     let mayHavePending = true
+    // `IndexCells.update` calls this with the cells of the unique keys that the entry is about to take.
     const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
       if (prepared === undefined) {
         assumeNew(tx, this.base.items, cells)
@@ -293,7 +303,10 @@ export class MapIndexes<K, V> {
     }
   }
 
-  /** Replaces an entry's hint in the generation `earlier`, or removes it. `index` is the one of that name that this process uses. */
+  /**
+   * Replaces or removes an entry's hint in `earlier`, a generation of an earlier release. `index` is this process's own
+   * generation of the same index.
+   */
   private updateHint(
     tx: TxView,
     earlier: Generation,
@@ -306,9 +319,11 @@ export class MapIndexes<K, V> {
     const givesHint = ({ id }: IndexCells<K, V>) => records.hintedBy(tx, id).some((each) => each.id === earlier.id)
     if (index === undefined || index.mismatch !== undefined || !givesHint(index))
       return setHint(tx, base, earlier, cellKey, undefined, after === undefined)
-    // Only the end of the build proves that the migration leaves the keys alone.
+    // A hint is right only if the migration changes no index key, and only a complete build proves that. So this throws
+    // `outdatedIndex` while the index is building.
     if (after !== undefined) this.ready(tx, index.name)
-    // The earlier release may have written this entry after the build.
+    // The earlier release may have written this entry after the build. So test it too, and stop all hints if the
+    // migration changes its keys.
     if (before && after && index.isChangedByMigration(tx, cellKey, before, index.cellsOf(tx, cellKey, before)))
       records.stopHints(tx, index.id)
     const found = index.cellsOf(tx, cellKey, after ?? before)
@@ -358,7 +373,10 @@ export class MapIndexes<K, V> {
     for (const index of this.uniqueIn(tx)) index.prefetchOwn(tx, items)
   }
 
-  /** Reads what `update` will for `migrate`. A later fetch would make the step convert all its values again. */
+  /**
+   * Reads in advance what `update` will read in a step of `migrate`. If that read came later, the operation would be
+   * suspended and run again, and would convert all its values a second time.
+   */
   prefetchRewrite(tx: TxView): void {
     for (const { id } of this.listToWrite(tx)) this.records.isBeforeMigration(tx, id)
   }
@@ -377,16 +395,21 @@ export class MapIndexes<K, V> {
     return tx.get(cellKey)
   }
 
-  /** Lets `readToWrite` guess that an entry is new. No function of the caller may get its result. */
+  /**
+   * Guesses that an entry is absent, which saves `readToWrite` a round trip. The guess may be wrong until the commit
+   * has checked it. So don't use this if the old value is passed to a function of the user.
+   */
   assumeNew(tx: TxView, cellKey: Key): void {
     assumeNew(tx, this.base.items, this.keysOfEntries(tx, [cellKey]))
   }
 
   /**
-   * Fetches in one round trip what writing these values will read: the old values, their shares, the list of generations,
-   * and the owners of their unique keys. Further ones fetch the unique keys that they give up or take over, if any.
+   * Prepares the writes of some values. It fetches in one round trip what they will read: the old values, their shares,
+   * the list of generations, and the owners of their unique keys. If the entries give up unique keys, or take them over
+   * from others, that needs further round trips.
    *
-   * Returns the `update` for these writes, which must follow in their order. It has checked the indexes once for all of them.
+   * Returns a function to use instead of `update`. The caller must call it once for each of `writes`, in their order.
+   * It is faster than `update`, because the states of the indexes were checked once for all writes.
    */
   prepare(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): Hooks["beforeChange"] {
     if (writes.length === 0) return undefined
@@ -411,9 +434,10 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Indexes the entries that other processes have changed, so that a check of unique keys sees them. Throws if this
-   * process can't index one of them, and that entry might have a `claimed` key. The entry `replaced` is exempt, since it
-   * is being overwritten. So is an entry for which `of` fails: it gets a key only by a write, which is checked.
+   * Indexes the pending entries, so that a check of the unique keys `claimed` sees them. Throws if this process can't
+   * index a pending entry that might have one of these keys. Two kinds of entry are no reason to throw:
+   * - the entry `replaced`, because it is being overwritten
+   * - an entry for which `of` fails. It has no index key, and can get one only by a write, which is checked.
    */
   private catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
@@ -488,8 +512,9 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Whether an earlier release has stored other keys for some entries than this process computes. Its `of` may differ although
-   * its `version` does not, or it may have migrations of its own. If neither is so, this reads no cells.
+   * Whether an earlier release has stored other index keys for some entries than this process computes. That happens if
+   * its `of` differs although its `version` is the same, or if it has migrations of its own. If its fingerprint shows
+   * that neither is so, this reads no index cells.
    */
   differsFromEarlier(tx: TxView, name: string, entrySuffixes: ReadonlyArray<Key>): boolean {
     const { codeWithoutMigrations, definition, options } = this.declared.find((each) => each.definition.name === name)!
@@ -541,8 +566,8 @@ export class MapIndexes<K, V> {
       if (isBuilding === true) background.schedule("build", this.build(inStore))
       yield* this.verifyNewCode(indexes)
     })
-    // Opening may take longer than the time limit of every request. So if a request is interrupted, the background
-    // finishes the opening.
+    // Opening may take longer than the time limit of every request. So if a request is interrupted, an empty operation
+    // is started in the background. Like any first operation, it opens the map.
     const openLater = () =>
       background.schedule(
         "open",
@@ -561,7 +586,10 @@ export class MapIndexes<K, V> {
     )
   }
 
-  /** Compares the indexes whose code is new to the store with a sample, and with all other entries in the background. */
+  /**
+   * Verifies the indexes for which the store does not know the fingerprint of this process's code. Compares a sample of
+   * the entries at once, and all others in the background.
+   */
   private verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
     const chosen = (): Chosen =>
       new Map(
@@ -631,7 +659,7 @@ export class MapIndexes<K, V> {
       }
       if (verifies) yield* this.verifyNewCode(indexes)
       const index = indexes.get(name)!
-      // With another `of`, this process would spoil the index for the others.
+      // If the verification has failed, this process has another `of`, and would spoil the index for the others.
       if (index.verified !== "none") yield* this.indexPending(index)
     })
   }

@@ -29,10 +29,12 @@ export interface PageOptions<K> extends Omit<Range<K>, "offset"> {
   /** `next` or `previous` of another page. Without it, you get the first page. */
   readonly cursor?: string | undefined
   /**
-   * Fixes the end of the page, for a live query. Pass the `next` that the page had, or its `previous` if you came by
-   * `previous`. The page then has all entries up to there, and returns the same cursor again. So no entry gets lost
-   * between it and the following page. A page that outgrows 4 times its `limit` is cut, and returns an earlier cursor.
-   * For a page that had no such cursor, pass `"end"`: the end of the range.
+   * Fixes the end of the page, for a live query that reads the same page again and again. Pass the `next` cursor that
+   * the page had at first, or its `previous` if you are paging backwards. The page then has all entries up to that
+   * cursor, and returns the same cursor again. So no entry gets lost between it and the following page. If the page had
+   * no such cursor, pass `"end"`, which stands for the end of the range.
+   *
+   * A page that grows to more than 4 times its `limit` is cut, and returns an earlier cursor.
    */
   readonly untilCursor?: string | undefined
 }
@@ -50,8 +52,9 @@ export interface Page<out A> {
   /** The cursor of the page before, or `undefined` if this is the first one. */
   readonly previous: string | undefined
   /**
-   * A cursor in the middle of a page with `untilCursor` that has outgrown twice its `limit`. Replace the page by two, one
-   * that ends here and one that begins here, before it is cut.
+   * Set if a page with `untilCursor` has grown to more than twice its `limit`. It is a cursor in the middle of the
+   * page. Replace the page by two pages, one that ends here and one that begins here. Otherwise the page is cut when it
+   * reaches 4 times its `limit`.
    */
   readonly splitAt?: string | undefined
 }
@@ -148,8 +151,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
    *
-   * - Errors: as a report with `readOnly`, `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map meanwhile.
-   *   Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
+   * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map while it counts, as for every
+   *   `readOnly` transaction. Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few pages. Only
    *   inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an index, and the entry in a map.
@@ -176,8 +179,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    */
   readonly count: (range?: Range<I>) => Effect.Effect<number, StoreError, R>
   /**
-   * Returns one page of `entries`. A page may end among equal index keys. While others write, paging returns each entry once
-   * for each key that it has all the time.
+   * Returns one page of `entries`. A page may end among equal index keys. Others may write while you go from page to
+   * page. If an entry has a key during all that time, you get it exactly once for that key.
    *
    * - Errors: `InvalidInput` for a cursor of another map or index, or from before a change that built the index anew.
    * - Conflicts: as `entries`, for the page and the next entry.
@@ -210,7 +213,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The transaction keeps
    * the entries in its read set.
    *
-   * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only what is still ahead counts.
+   * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only the entries
+   *   that the stream has not reached yet count.
    * - Conflicts: none outside a transaction. Inside, as `entries`, for the pages that it has read.
    * - Cost: as `entries`, for each page. Outside a transaction, it also reads the changes that commit meanwhile.
    */
@@ -326,7 +330,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Like `set`, and returns the previous value, or `None` if there was none.
    *
-   * - Errors: `Undecodable` if this process can't read the previous value, or sees only a part of it. `set` replaces it.
+   * - Errors: `Undecodable` if this process can't read the previous value, or sees only a part of it. Use `set` to
+   *   replace such a value.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write. A new key also adds to the size.
    */
@@ -375,8 +380,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
     options?: SetOptions
   ) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Removes a key and returns its value, or `None` if there was none. If this process can't read the value, it fails with
-   * `Undecodable` and removes nothing: use `removeMany` then. To remove only
+   * Removes a key and returns its value, or `None` if there was none. If this process can't read the value, it fails
+   * with `Undecodable` and removes nothing. `removeMany` removes such a value. If you want `removeMany` to remove only
    * what you can read, call `get` first in the same transaction.
    *
    * - Conflicts: writers of the key.
@@ -527,8 +532,9 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Outside a transaction, a map of more than 1,024 items is cleared in many short transactions, in key order. Others
    * may see it partly cleared. Entries that they add behind the current position remain.
    *
-   * - Conflicts: none. In steps, writers of the keys that a step removes.
-   * - Cost: 1 read, 3 range deletions, and more for indexes. In steps, it reads every entry.
+   * - Conflicts: none if it takes one transaction. If it takes several, each conflicts with the writers of the keys
+   *   that it removes.
+   * - Cost: 1 read, 3 range deletions, and more for indexes. If it takes several transactions, it reads every entry.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
@@ -563,7 +569,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the changes,
    * it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
-   * An entry is `Evicted` at its expiry time, also if no process removes it. An entry that becomes readable is `Added`.
+   * An entry is `Evicted` at its expiry time, also if no process removes it. If a value that this process can't read is
+   * replaced by one that it can, the entry is `Added`.
    * While the store is being restored, the stream waits.
    *
    * - Conflicts: none. It can't run inside a transaction.
@@ -613,19 +620,21 @@ export interface IndexOptions<D, K, V> {
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Check<Schema.Constraint>>
   /**
    * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
-   * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. One
-   * that is stored already makes the reads of this index fail with `Undecodable`, except `results`, until you change or
-   * remove it. If the index is unique, so do the writes of new keys. `Migrations.check` lists such entries.
+   * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. If
+   * such an entry is stored already, the reads of this index fail with `Undecodable`, except `results`, until you
+   * change or remove the entry. If the index is unique, so do the writes of new keys. `Migrations.check` lists such
+   * entries.
    */
   readonly of?: (value: V, key: K) => ReadonlyArray<NoInfer<IndexKey<D, V>>>
   /**
    * A whole number, 1 by default. Raise it when `of` returns other keys for a stored entry than before, also if the
    * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is built anew.
    *
-   * If you forget it, reads fail with `SchemaMismatch`: a process whose `of` or migrations have a new text compares the
-   * index with 500 entries at once, and with the rest in the background. Until it finds the difference, reads may be wrong,
-   * and a unique index may admit duplicates. The text does not show the functions that `of` calls, nor the transformations
-   * of the values' Schema. `Migrations.check` covers these.
+   * If you forget to raise it, reads fail with `SchemaMismatch`, but perhaps not at once. A process notices that the
+   * source text of `of` or of a migration is new. It then compares the index with 500 entries at once, and with the
+   * rest in the background. Until it finds the difference, reads may be wrong, and a unique index may admit duplicates.
+   * The text does not show a change in the functions that `of` calls, nor in the transformations of the values' Schema.
+   * `Migrations.check` finds these, too.
    */
   readonly version?: number | undefined
   /**

@@ -26,7 +26,7 @@ import { cannotIndex, IndexCells } from "./IndexCells.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import type { Keyed, Total } from "./MapTypes.ts"
 
-/** The encoded keys of an entry in their order, each followed by the entry's encoded amount. */
+/** The value of a share cell: the entry's encoded total keys in sorted order, each followed by its encoded amount. */
 type Share = string
 
 /** The length of an encoded amount. All numbers have the same. */
@@ -162,7 +162,8 @@ class TotalCells<K, V> extends IndexCells<K, V> {
       entries.map(({ entrySuffix }) => this.counters.shares + entrySuffix),
       []
     )
-    // Reads go on once an entry that can't be counted has expired. So its old share must not stay.
+    // An entry that can't be counted gets the empty share. Such an entry makes reads fail, but only until it has
+    // expired. If its old share stayed, the reads would then return wrong numbers.
     for (const { entrySuffix, found } of entries) {
       this.counters.setShare(tx, entrySuffix, Result.isSuccess(found) ? this.shareOf(found.success) : "")
     }
@@ -173,7 +174,11 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     return [[entrySuffix, this.shareOf(cells)].join("")]
   }
 
-  /** No share may outlive its entry, so this reads the entries again. One that has only changed is pending. */
+  /**
+   * Sets the shares that a build has computed. An entry may have been removed since, and no share may outlive its
+   * entry. So this checks that each entry still exists. An entry that has merely changed is pending, and is corrected
+   * later.
+   */
   override addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
     const { items } = this.base
     const pairs = records.map(split).filter(([, share]) => share !== "")

@@ -23,20 +23,24 @@ type Index = IndexCells<any, any>
 /** Most flaws of one index that a check lists. */
 export const maxListedFlaws = 10
 
-/** Has 52 bits, so that a million different keys almost never need the second pass. */
+/**
+ * A hash of 52 bits. With that many, a million different keys almost never collide and cause a needless second pass.
+ */
 const longHashOf = (cell: Key): number => (murmur3(cell) >>> 0) * 2 ** 20 + (hashOf(cell) >>> 12)
 
 /** What the passes find for one index or total. */
 class Findings {
   readonly flaws = new Set<string>()
-  /** Whether an entry has other keys than in an earlier release. */
+  /** Whether some entry has other index keys than it has in an earlier release. */
   hasOtherKeys = false
   private readonly index: Index
   /** The hash of each unique key, in 8 bytes. */
   private readonly hashes: Array<number> = []
   /** For each hash that occurs twice, the suffixes of its entries. */
   readonly sharers = new Map<number, Array<Key>>()
-  /** The sum of all amounts of a total, without their signs. */
+  /**
+   * The sum of all amounts of a total, without their signs. If even this is a safe integer, no sum of a key overflows.
+   */
   private magnitude = 0
   private readonly sums = new Map<Key, number>()
 
@@ -80,8 +84,8 @@ class Findings {
 }
 
 /**
- * Looks for the flaws of some indexes among about `maxEntries` entries. For the indexes in `hinting`, also compares the
- * keys with those of earlier releases.
+ * Looks for the flaws of some indexes among about `maxEntries` entries. `hinting` has those indexes that would give
+ * hints to an earlier release. For them, it also checks that each entry has the same keys in both releases.
  */
 export const dryBuild = Effect.fnUntraced(function* (
   map: Indexes,

@@ -13,6 +13,7 @@ import { isString, membersOf, schemaOf, typeIdOf } from "../../schema/keyParts.t
 
 type AST = SchemaAST.AST
 
+/** The type of a value if it is present: without `null` and `undefined`, and taken out of its `Option`. */
 type Present<A> =
   A extends Option.Option<infer B>
     ? A extends Option.None<B>
@@ -20,6 +21,7 @@ type Present<A> =
       : Exclude<B, null | undefined>
     : Exclude<A, null | undefined>
 
+/** The type of an array's elements. Any other type, also a tuple, stays as it is. */
 type Elements<A> = A extends ReadonlyArray<infer E> ? (number extends A["length"] ? Present<E> : A) : A
 
 /** The names of the fields that an index can have. A dot leads into a struct, up to three levels deep. */
@@ -33,6 +35,7 @@ export type FieldName<V, Depth extends ReadonlyArray<unknown> = []> = Depth["len
           : `${N}.${FieldName<Present<V[N]>, [...Depth, unknown]>}`
       }[keyof V & string]
 
+/** The type of the index keys that the field `Name` of `V` gives. */
 type At<V, Name> = V extends unknown
   ? Name extends keyof V
     ? Elements<Present<V[Name]>>
@@ -97,8 +100,8 @@ const mayLack = (ast: AST, path: ReadonlyArray<string>): boolean =>
   })
 
 /**
- * Returns the Schema of a type without its checks and literals. So a bound may be any value of the type, and a wider check
- * or a new literal keeps the index.
+ * Returns the Schema of a type without its checks and literals: `Literals(["a", "b"])` becomes `String`. So the bound
+ * of a range may be any string. And if the user adds a literal or widens a check, the index need not be built anew.
  */
 const widen = (ast: AST): ReadonlyArray<AST> => {
   const primitives = { string: Schema.String, number: Schema.Number, boolean: Schema.Boolean, bigint: Schema.BigInt }
@@ -115,8 +118,8 @@ interface Field {
   readonly path: ReadonlyArray<string>
   readonly isList: boolean
   /**
-   * Whether the field gives `null` for an entry without a value, so that a prefix of the earlier fields finds the entry.
-   * The first field leaves such an entry out.
+   * Whether an entry without a value in this field gets the key part `null`, so that a search by the earlier fields
+   * still finds it. Never so for the first field: an entry without a value there is left out of the index.
    */
   readonly isNullable: boolean
   readonly schema: Schema.Constraint
@@ -151,8 +154,8 @@ const valuesOf = ({ isList, isNullable, path }: Field, value: unknown): Readonly
 }
 
 /**
- * Returns `key` and `of` for an index by fields. `label` names the index. Throws `RangeError` for an unknown field, and for
- * two arrays, whose combinations could be far more than an entry has elements.
+ * Returns `key` and `of` for an index by fields. `label` names the index. Throws `RangeError` for an unknown field. It
+ * also throws if two fields are arrays, because an entry would get a key for each combination of their elements.
  */
 export const byFields = (value: Schema.Constraint, names: ReadonlyArray<string>, label: string) => {
   const fields = names.map((name, i) => fieldOf(SchemaAST.toType(value.ast), name, i === 0, label))

@@ -20,7 +20,10 @@ import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
-/** Most entries of a run. The runs of a process double up to this, so its death loses at most about half of its work. */
+/**
+ * Most entries of a run. A process begins with a short run, and doubles the length up to this. So if it dies, the
+ * unfinished run is at most about half of its work.
+ */
 const maxRunEntries = 50_000
 
 /** How long the other processes wait for a builder that has died. */
@@ -36,7 +39,10 @@ const endOfOtherLease = (tx: TxView, progress: BuildProgress | undefined): numbe
   return left > 0 && left <= 2 * leaseMillis ? progress.lease.untilMillis : undefined
 }
 
-/** Takes or renews the leases that no other process has. Writes only if a third of a lease has passed. */
+/**
+ * Takes or renews the leases that no other process has. To save writes, it renews a lease only when a third of it has
+ * passed.
+ */
 const keepLeases = (tx: TxView, { records }: Indexes, indexes: ReadonlyArray<Index>): void => {
   const lease = { clientId: engineIn(tx).clientId, untilMillis: tx.nowMillis() + leaseMillis }
   for (const index of indexes) {
@@ -59,7 +65,8 @@ const unfinished = (tx: TxView, { records }: Indexes, indexes: ReadonlyArray<Ind
 
 /** Begins the build of an index, or goes on with it. */
 const resume = (tx: TxView, { records }: Indexes, index: Index) => {
-  // The generation now gets cells from two versions of the code, so it may fit neither.
+  // Unless the fingerprint of this process's code is recorded, other code has begun this build. The generation then
+  // gets cells from both, and may fit neither. So no fingerprint counts as verified any more.
   if (index.verified !== "all") records.amend(tx, index.id, { verifiedCode: [] })
   const stored = records.progressOf(tx, index)
   const progress = stored ?? { began: tx.version, after: "", count: 0 }
@@ -105,7 +112,8 @@ const buildRun = Effect.fnUntraced(function* (
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
-        // Each duplicate, and each entry that can't be indexed, is pending now.
+        // The build has marked each duplicate, and each entry that it can't index, as pending. So there may be flaws if
+        // any entry is pending.
         if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
           map.records.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)
@@ -117,8 +125,9 @@ const buildRun = Effect.fnUntraced(function* (
 })
 
 /**
- * Indexes one page of entries, which completes a small map. Returns whether a build is left. It ignores the lease, because a
- * short-lived process would otherwise stop all those that start within a second of its end.
+ * Indexes one page of entries, which completes a small map. Returns whether a build is still unfinished. Each process
+ * calls this when it opens the map, even if another has the lease. Otherwise the lease of a short-lived process that
+ * has ended would keep all processes that start in the next second from making progress.
  */
 export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>) {
   const builds = yield* map.operation((tx) => unfinished(tx, map, indexes).map(({ index }) => resume(tx, map, index)))

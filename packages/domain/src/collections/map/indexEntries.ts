@@ -1,7 +1,8 @@
 /**
- * Indexes the *pending* entries of a map: those with a `todo` cell. A process without the index leaves one for each
- * entry that it changes, and a build for each entry that it can't index alone. Indexing them is a *catch-up*, which
- * runs before each read of the index and each check of a unique key, and in the background.
+ * Indexes the *pending* entries of a map: those with a `todo` cell. A process without the index leaves such a cell for
+ * each entry that it changes. A build leaves one for each entry that it can't index, or that seems to share a unique
+ * key. Indexing the pending entries is called a *catch-up*. It runs before each read of the index, before each check of
+ * a unique key, and in the background.
  *
  * An entry's *suffix* is its key without the prefix of the map. `of` is the function of the index that gives an entry's
  * index keys.
@@ -33,7 +34,7 @@ type Index = IndexCells<any, any>
 /** Entries that one step of a build or a catch-up reads. */
 export const maxBuildItems = 500
 
-/** Writes with which one transaction indexes stored entries, unless a single entry needs more. */
+/** Most writes that one transaction makes to index stored entries, unless a single entry needs more. */
 export const maxIndexWrites = 5_000
 
 /**
@@ -42,14 +43,20 @@ export const maxIndexWrites = 5_000
  */
 const firstChangedItems = 16
 
-/** Most pending entries of a backlog in one commit. The store checks a range for each unique key, while other commits wait. */
+/**
+ * Most pending entries that one step of a background catch-up indexes. The number is small because the store checks a
+ * range for each unique key, and other commits wait meanwhile.
+ */
 export const maxPendingPerStep = 100
 
 /** An entry that this process can't index. */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
   readonly error: StoreError
-  /** The cells that it should have. If this process can't decode it, or `of` fails, it may belong to any result. */
+  /**
+   * The index cells that it should have. `undefined` if this process can't decode it, or `of` fails. The entry may then
+   * belong to the result of any read.
+   */
   readonly cells: ReadonlyArray<Key> | undefined
 }
 
@@ -72,8 +79,8 @@ export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntr
 }
 
 /**
- * Returns the message of an error. That for a value of a later release says how to read the value. After a rollback the
- * operator may rather want to remove it, so this adds how to do that.
+ * Returns the message of an error. If a newer release has written the value, the message says how to read it. After a
+ * rollback the operator may rather want to remove the value, so this adds how to do that.
  */
 const withCure = ({ reason }: StoreError): string =>
   reason._tag === "Undecodable" && reason.newerSchema !== undefined
@@ -109,9 +116,9 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => 
  * Reads entries and computes their index cells. Stops before the cells would need more than `maxWrites`, but reads at
  * least one entry.
  *
- * A step of a catch-up runs again with fewer entries if it is too large. An operation of the user can't do that, and
- * passes `onUnreadable`. For such an operation the size of the entries counts as writes, too. So it stops after a
- * quarter of the bytes that a request may have.
+ * A step of a background catch-up runs again with fewer entries if it is too large. An operation of the user can't do
+ * that, so it must stop in time. Only such an operation passes `onUnreadable`. For it, the bytes of the entries count
+ * towards `maxWrites` too, at a rate that stops it after a quarter of the bytes that a request may have.
  */
 const readEntries = (
   index: Index,
@@ -226,8 +233,9 @@ const suffixesIn = (
 /**
  * Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more.
  *
- * A writer without the index keeps adding `todo` cells. If their range were in the read set, the step would lose until it got
- * priority, and then stop that writer. So it only peeks at these cells, and conflicts with the writers of their entries.
+ * A writer without the index keeps adding `todo` cells. If their range were in the read set, this step would conflict
+ * again and again until it got priority, and would then block that writer. So it only peeks at these cells. It
+ * conflicts only with the writers of the entries that it indexes.
  */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
   const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
@@ -257,10 +265,12 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
     if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
-    // A store with a low limit would refuse the commit at each try. The operation also writes stale flags and cells of its own.
+    // Stay well below the store's limit of writes, because the operation also has writes of its own. Otherwise a store
+    // with a low limit would refuse the commit at each try.
     const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
     const entries = readEntries(index, tx, entrySuffixes, allowed, onUnreadable)
     if (entries.length < entrySuffixes.length) throw outdatedIndex
+    // If the range was cut off by its limit, read it again without one.
     return entries.length === limit ? read(undefined) : entries
   }
   const entries = read(firstPending(index).limit)
@@ -268,19 +278,20 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
 }
 
 /**
- * Checks up to `limit` recorded flaws again, beginning after the suffix `after`. Returns the flaws that still exist, and
- * where to go on if there may be more. With `prune`, an entry that is no duplicate any more becomes the owner of its keys,
- * and loses its record.
+ * Checks up to `limit` entries with a flaw cell again, beginning after the suffix `after`. Returns the flaws that still
+ * exist, and where to go on if there may be more. With `prune`, an entry that is no duplicate any more becomes the
+ * owner of its unique keys, and its flaw cell is deleted.
  */
 export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {
   const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
   const entries = readEntries(index, tx, entrySuffixes, Infinity)
   const flaws = flawsOf(index, tx, entries)
-  // An expired entry keeps its record, by which its removal finds its cells.
+  // An expired entry keeps its flaw cell. Without any flaw cell, its removal would not look for its cells as a
+  // duplicate.
   const isMended = ({ entrySuffix, found, isLive }: IndexedEntry) =>
     Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
   const mended = prune ? entries.filter(isMended) : []
-  // `store` records the flaw again if the entry can't have a key, so the records go first.
+  // Delete the flaw cells first, because `index.store` writes one again if the entry can't become the owner of a key.
   for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
   index.store(tx, mended)
   return { flaws: [...flaws.values()], next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined }

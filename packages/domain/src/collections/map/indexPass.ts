@@ -6,9 +6,9 @@
  * entries in a *run*. It visits them in the order of the store, so that neighbours share a block or a page. An entry's
  * *suffix* is its key without the prefix of the map.
  *
- * The entries of a run may change before its records are visited. So while a generation is `building`, all writers leave
- * pending entries and stale flags in it. A verification compares an entry again, in a transaction, before it calls that
- * entry missing.
+ * An entry may change between the time it is read and the time its records are visited. For a build that does no harm:
+ * while a generation is `building`, all writers mark their entries as pending, and set stale flags. A verification
+ * reads the entry again, in a transaction, before it reports that the index lacks it.
  */
 import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"
@@ -110,7 +110,9 @@ export const readRun = Effect.fnUntraced(function* (
   return run
 })
 
-/** Calls `use` for some strings at a time, each in a transaction, until it returns `false`. */
+/**
+ * Passes the strings of `all` to `use` in batches, each in a transaction of its own. Stops if `use` returns `false`.
+ */
 export const inSteps = Effect.fnUntraced(function* (
   map: Indexes,
   all: Iterable<Key>,

@@ -109,6 +109,7 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
     const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
     for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, hasServed })
   }
+  // `kept` has the generations of earlier releases that will get hints. All other such generations are left behind.
   const kept = all.flatMap(({ hinted, index }) => (dry.get(index)?.hasOtherKeys === true ? [] : hinted))
   const withoutHints = (tx: TxView) =>
     records.ofEarlierReleases(tx).filter(({ id }) => !kept.some((each) => each.id === id))

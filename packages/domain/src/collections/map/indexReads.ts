@@ -31,17 +31,23 @@ import { planPage } from "./pages.ts"
 import { rangeReads } from "./rangeReads.ts"
 
 /**
- * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs
- * more than so many writes, the entries are first indexed permanently, in other transactions.
+ * A read inside a transaction indexes pending entries only in memory, and undoes these writes afterwards. This is the
+ * most writes that it may make. If it needs more, the entries are first indexed permanently, in other transactions.
  */
 const maxUndoneWrites = 500
 
-/** What a read wants: a range of cells and `further` ones, or single counters of a total. */
+/**
+ * What a read will fetch. For a range, `cells` is the range of index cells, and `further` has other ranges to fetch in
+ * the same round trip. For `get` of a total, `keys` has the counters.
+ */
 type Plan =
   | { readonly cells: CellRange; readonly further?: ReadonlyArray<CellRange> }
   | { readonly keys: ReadonlyArray<Key> }
 
-/** Whether a read covers the index key of a cell. A cursor lies between the cells of one index key. */
+/**
+ * Whether a read may return an entry that has this index cell. A page may begin at a cursor that lies among the cells
+ * of one index key, so the start is compared with the end of these cells.
+ */
 const mayRead = (plan: Plan, cell: Key): boolean =>
   "cells" in plan ? cell < plan.cells.end && plan.cells.start < prefixEnd(cell) : plan.keys.includes(cell)
 
@@ -72,9 +78,9 @@ interface Reading<K, V, P extends Plan = PagePlan> {
  * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
  * these cases the read undoes its writes once it has its result.
  *
- * All reads of a server's queries and functions are inside transactions. What another release has left would slow them for
- * ever: pending entries, stale cells and empty counters. So the process repeats such a read in the background, and
- * keeps its writes.
+ * But the read then leaves the work undone, and a server's queries and functions always read inside transactions. The
+ * pending entries, stale cells and empty counters that another release has left would slow them down for ever. So the
+ * process repeats such a read in the background, and this time commits its writes.
  */
 export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
@@ -113,7 +119,8 @@ export const read = <K, V, P extends Plan, A>(
       const result = run({ tx, index, plan, unreadable })
       const hasUndone = writes !== "keep" && tx.undoWrites()
       if (hasUndone && writes === "defer") {
-        // If this fails or leaves something, a later read schedules it again.
+        // `scheduleEviction` runs any chore in the background, not only evictions. If this one fails or leaves some
+        // work, a later read schedules it again.
         const step = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
         scheduleEviction(tx, { key: index.changedEntries, store: indexes.base.store, step }, Infinity, "foreignWrite")
       }
@@ -164,7 +171,8 @@ const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknow
   const { index, plan, tx } = reading
   if (plan.range.offset === undefined || (skipped?.size ?? 0) > 0)
     return plan.page.read(plan.range, (cells) => index.matches(tx, cells, skipped))
-  // `matches` would read the entries before the offset, too.
+  // `index.matches` would also read the entries that the offset skips. So find the index cells first, and read only the
+  // entries that are returned.
   const cells = rowsOf(reading)
   tx.prefetch(
     cells.map(({ cellKey }) => cellKey),
@@ -258,6 +266,7 @@ export const indexHandle = <K, V>(
         tryRead(() => base.values.decode(tx, item.value, item.key))
       )
     )
+    // The entries without a place in the index come at the end of the last page.
     if (plan.page.lastKey !== undefined) return placed
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }

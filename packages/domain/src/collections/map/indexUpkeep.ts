@@ -28,8 +28,8 @@ import { removeEmptyKeys } from "./totalReads.ts"
 const maxDroppedCells = 1_024
 
 /**
- * Most passes over the pending entries before a process begins to serve. Flawed entries stay pending, so waiting for
- * none could take for ever.
+ * Most catch-ups before a process begins to serve. It can't wait until no entry is pending, because flawed entries stay
+ * pending.
  */
 const maxDrainPasses = 4
 
@@ -104,7 +104,7 @@ export class IndexUpkeep {
     }).pipe((self) => Effect.andThen(onlyOutside("Dropping an index"), outsideTransactions(self)))
   }
 
-  /** Removes the records of the flaws that are mended. */
+  /** Deletes the flaw cells of the entries that are no duplicates any more. */
   private pruneFlaws(index: IndexCells<any, any>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       let after: Key | undefined
@@ -121,7 +121,10 @@ export class IndexUpkeep {
     return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
   }
 
-  /** For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether it has any. */
+  /**
+   * For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether the
+   * map declares any index or total.
+   */
   get untilReady(): Work<boolean> {
     const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.succeed(false)
@@ -129,7 +132,11 @@ export class IndexUpkeep {
     return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
   }
 
-  /** For `migrate` with `ahead`. The running release may add flaws before the deploy, and these must stop that deploy. */
+  /**
+   * For `migrate` with `ahead`: builds the indexes before their release is deployed. Until the deploy, the running
+   * release may write entries that violate them. So the new indexes get `mayHaveFlaws`, and `layerCheck` then refuses
+   * to start the release if it finds a flaw.
+   */
   get buildAhead(): Work<void> {
     const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
@@ -142,7 +149,10 @@ export class IndexUpkeep {
     })
   }
 
-  /** For a `layerCheck` that has passed. The release now serves, so later flaws must not keep it from starting. */
+  /**
+   * For a `layerCheck` that has passed. The release now serves, so a flaw that appears later must not keep its
+   * processes from restarting. Clears `mayHaveFlaws`, and indexes the pending entries.
+   */
   get accept(): Work<unknown> {
     const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.void
@@ -173,9 +183,10 @@ export class IndexUpkeep {
   /**
    * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
    *
-   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. Either
-   * that release can't read these values, or its migration back restores them with the same index keys. In case it
-   * restores other keys, this puts those indexes on trial, so that a process that starts later verifies them.
+   * In the indexes of the previous release, `migrate` does not mark the rewritten entries as pending, because that
+   * would double its cost. Usually that is right: either that release can't read the new values, or its `migrationBack`
+   * gives them the same index keys as before. In case it gives other keys, this sets `isOnTrial` on those indexes. A
+   * process that starts later then verifies them.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
     const { complete, records } = this.indexes

@@ -9,8 +9,8 @@
  *
  * An entry's *suffix* is its key without the prefix of the map.
  *
- * The steps only read. Writers keep the invariant of `IndexCells.ts` for the entries that they change, so the steps need
- * not see one version.
+ * A verification reads in many short transactions. These need not see one version, because writers keep the invariants
+ * of `IndexCells.ts` for the entries that they change.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -36,7 +36,7 @@ type Index = IndexCells<any, any>
 /** The indexes that a process uses, each with its declaration. */
 export type Chosen = ReadonlyMap<Index, Declared<any, any>>
 
-/** How far the comparison of an index with its map is. No entry up to here was missing from the index. */
+/** How far the comparison of an index with its map has come. The index has all entries up to `cursor`. */
 export interface IndexProgress {
   readonly collection: string
   readonly index: string
@@ -50,7 +50,7 @@ export interface IndexProgress {
 
 /** Options of the comparison of indexes with their maps. */
 export interface VerificationOptions<E, R> {
-  /** Runs for each index after the first 500 entries, and then after ever more, up to 8 MiB of index cells. */
+  /** Runs for each index after the first 500 entries, and then at growing intervals of up to 8 MiB of index cells. */
   readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
   /**
    * The last `cursor` of each index, from an earlier call with the same code. That index is compared from there on. A
@@ -65,16 +65,28 @@ export interface Verification<E, R> extends VerificationOptions<E, R> {
   readonly pace: Pace
 }
 
-/** If the progress is recorded, the first run has one page, and each further one so many times more. */
+/**
+ * If the caller wants progress reports, the first run has one page, and each further run is this many times as long.
+ */
 const runGrowth = 4
 
-/** Most witnesses that a generation records. */
+/**
+ * Most witnesses that a generation records. A *witness* is an entry that shows a difference between two versions of
+ * `of`.
+ */
 const maxWitnesses = 8
 
-/** After all entries, the search for surplus cells goes through the index. Its positions begin with this byte, as no suffix does. */
+/**
+ * A verification has two phases. First it goes through the entries, to find cells that the index lacks. Then it goes
+ * through the index, to find cells that are too many. A position in the second phase begins with this byte, which no
+ * entry's suffix begins with.
+ */
 const inIndex = "\xff"
 
-/** A cursor is the prefix of the generation's cells, and a position: at first the suffix of the last entry that was compared. */
+/**
+ * Returns the furthest position that `cursors` have for an index, or `""` for the start. A cursor is the prefix of the
+ * generation's cells, followed by a position. In the first phase, that is the suffix of the last entry compared.
+ */
 const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
   cursors
     .map((cursor) => fromBytes(Result.getOrElse(Base64Url.decode(cursor), () => new Uint8Array())))
@@ -95,9 +107,10 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   const isReady = (tx: TxView, { id }: Index) => map.records.stateOf(tx, id) === "ready"
   const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
   let open = yield* stillOpen
-  // A total has one share for each entry, so it can't have too many.
+  // The checksums serve to find surplus cells. A total needs none: it has one share per entry, so it can't have too
+  // many.
   const sums = new Map(open.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
-  // If an index is known to differ, its cursor may lie behind the entries that show it.
+  // If an index is known to differ, ignore its cursor. The cursor may be past the entries that show the difference.
   const startOf = (index: Index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")
   let [after = ""] = open.map(startOf).sort()
   let compared = 0
@@ -141,7 +154,10 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   return found
 })
 
-/** Returns the fingerprint of some functions. It ignores their layout, and can't see the functions that they call. */
+/**
+ * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
+ * not cover the functions that they call.
+ */
 export const codeOf = (functions: ReadonlyArray<unknown>): number =>
   murmur3(
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
@@ -159,7 +175,10 @@ export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<nu
   })
 }
 
-/** Returns those indexes that are `ready`, and whose fingerprint the store does not know either. */
+/**
+ * Returns the `ready` indexes that are in the state `verified`, and that the store has not verified for their code.
+ * Those that it has verified meanwhile get the state `all`.
+ */
 const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
   const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
   if (wanted.length === 0) return []
@@ -180,7 +199,9 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
   for (const index of indexes) {
     const missing = found.get(index)
     if (missing === undefined) {
-      // If this process differs after all, and ends before it finds out, the next process must verify what it has written.
+      // The sample fits, but the map has more entries. This process now begins to write to the index. Its code may
+      // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
+      // the next process verify it.
       yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { isOnTrial: true }))
       index.verified = "sample"
     } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
@@ -192,8 +213,8 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
 type Progress = readonly [code: number, cursor: string]
 
 /**
- * Compares all entries with the indexes that are trusted by a sample, and stops those that differ. The progress is in the
- * store, so processes that live only shortly come to an end, too.
+ * Compares all entries with the indexes that only a sample has verified so far, and stops those that differ. The
+ * progress is kept in the store, so the verification ends even if each process lives only for a short time.
  */
 export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
   const indexes = yield* withNewCode(map, chosen, "sample")
@@ -222,7 +243,10 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
   }
 })
 
-/** Stops an index that this process has used, and may have spoiled for all other code. */
+/**
+ * Stops using an index that differs from this process's code. This process has already written to it, so the store is
+ * told that the index may not fit any other code either.
+ */
 const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: number, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
   yield* tryToRecord(map, (tx) => map.records.setRefuted(tx, index.id, code, entrySuffix))

@@ -54,7 +54,7 @@ const splitFactor = 2
 /** A page with a fixed end is cut at so many times its limit. Otherwise two cursors could make it read a whole range. */
 const cutFactor = 4
 
-/** Returns the part of a range that is behind a position, for a reader that goes down or up. */
+/** Returns the part of a range that is still ahead of a reader at `position`, who goes down or up. */
 const behind = ({ end, start }: CellRange, position: Position | undefined, isDown: boolean): CellRange => {
   if (position === undefined) return { start, end }
   // A cursor may come from an end user, so its position may be outside the range.

@@ -51,10 +51,13 @@ const forPages = <A>(
   keep: (result: A) => void
 ) => Stream.runForEach(pagesOf(map, prefix, pace, use), ({ result }) => Effect.sync(() => keep(result)))
 
-/** Removes the stale cells of an index, and then its stale flags. Reads are exact without that. They only decode more. */
+/**
+ * Removes the stale cells of an index, and then its stale flags. This only makes reads faster. They are correct without
+ * it, but must decode the flagged entries.
+ */
 export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index: IndexCells<any, any>, pace: Pace) {
   const isReady = (tx: TxView) => map.records.stateOf(tx, index.id) === "ready"
-  // A build may still write stale cells.
+  // Do nothing while the index is building, because the build may still write stale cells.
   const epoch = yield* map.operation((tx) => (isReady(tx) ? tx.epoch : undefined))
   if (epoch === undefined) return
   const staleFlags = new Map<Key, Version>()
@@ -75,7 +78,8 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
       some.map((staleFlag) => index.staleFlags + staleFlag),
       []
     )
-    // A stale flag that was set again may stand for a cell that has become stale behind the search.
+    // Delete a flag only if no writer has set it again. Otherwise a cell may have become stale after the search has
+    // passed it.
     for (const staleFlag of some)
       if (tx.versionOf(index.staleFlags + staleFlag) === staleFlags.get(staleFlag))
         tx.delete(index.staleFlags + staleFlag)
@@ -83,7 +87,10 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
   })
 })
 
-/** Sums of the hashes of records, in 65,536 groups. Where two sets of records differ, so does the sum of that group. */
+/**
+ * Compares two large sets of records in little memory. It keeps a sum of hashes for each of 65,536 groups. The caller
+ * adds one set and subtracts the other. A group whose sum is not 0 then has records that are in only one of them.
+ */
 export class Checksums {
   private readonly sums = new Int32Array(0x10000)
 
@@ -109,7 +116,10 @@ export class Checksums {
   }
 }
 
-/** FNV-1a, which needs no bytes, and so takes a fraction of the time of `murmur3`. It is never 0. */
+/**
+ * The FNV-1a hash. It works on the string itself, without converting it to bytes, and so is much faster than `murmur3`.
+ * It is never 0.
+ */
 export const hashOf = (record: Key): number => {
   let hash = 0x811c9dc5
   for (let i = 0; i < record.length; i++) hash = Math.imul(hash ^ record.charCodeAt(i), 0x01000193)
@@ -119,9 +129,13 @@ export const hashOf = (record: Key): number => {
 const recordOf = ({ key, value }: Item): Key => key + ownerIn(value)
 
 /**
- * Emits, page by page, the suffixes of entries that have more cells than this process's `of` gives. `expected` has the records
- * of a pass over the map. That pass may have begun in the middle, and writers have changed entries since. So a group that
- * differs is only a reason to compare its cells. With a position `from`, it compares all cells from there on.
+ * Emits, page by page, the suffixes of entries that have more index cells than this process's `of` gives.
+ *
+ * `expected` has the checksums of the records that a pass over the map has computed. This subtracts the stored cells
+ * from them. A group that differs proves nothing yet: the pass may have been resumed in the middle, and writers have
+ * changed entries since. So the cells of such groups are then compared with their entries.
+ *
+ * `from` resumes an earlier search. The checksums are not used then, and all cells from that position on are compared.
  */
 export const surplusPages = (
   map: Indexes,

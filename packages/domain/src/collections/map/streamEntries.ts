@@ -31,11 +31,14 @@ interface Keeper<State> {
   readonly runFirst: Runner
   /** Called by the operation of the first page. That may run again, so this must have no effect. */
   readonly stateOf: (tx: TxView) => State
-  /** Returns the runner of the later pages. It runs within `runFirst`, so a busy store can't forget the version in between. */
+  /**
+   * Returns the function that runs the reads of the later pages. `keep` is called within `runFirst`, so that a busy
+   * store can't forget the version before it is held.
+   */
   readonly keep: (state: State) => Effect.Effect<Runner, StoreError, any>
 }
 
-/** Where a page begins: behind a key, and behind so many rows. */
+/** Where a page begins: after this key. `rows` is the number of rows in the earlier pages. */
 interface Position {
   readonly after: Key | undefined
   readonly rows: number
@@ -78,6 +81,7 @@ const pages = <I, K, V, State>(
   return Stream.unwrap(steps.run((length) => runFirst(begin(length))))
 }
 
+/** For a stream inside a transaction. Later pages must not see what the transaction writes while the stream runs. */
 const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): Keeper<FrozenRanges> => ({
   runFirst: (read) => read,
   stateOf: (tx) => new FrozenRanges(tx, source.cellsOf(tx, range)),
@@ -85,10 +89,16 @@ const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined
     Effect.succeed<Runner>((read) => Effect.withFiber((fiber) => frozen.read(read, attemptOf(fiber), fiber)))
 })
 
-/** A lost version does not come back, so a retry would never end. */
+/**
+ * Whether to retry a page after this error. `SnapshotLost` is transient, but the version of this stream does not come
+ * back, so retrying would never end.
+ */
 const isOutage = (error: StoreError): boolean => isTransient(error) && !hasCode(error, "SnapshotLost")
 
-/** Each page is a transaction of its own. So the stream can wait for the end of an outage, and go on where it was. */
+/**
+ * For a stream outside a transaction. Each page is a transaction of its own, at the version of the first page. So the
+ * stream can wait for the end of an outage, and go on where it was.
+ */
 const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
   const { name, store } = source.base
   const options = { label: `${name}.${source.labelOf("stream")}`, readOnly: true }

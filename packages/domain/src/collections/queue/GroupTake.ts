@@ -51,10 +51,14 @@ export interface Source<A> {
   ) => Effect.Effect<ReadonlyArray<A>, StoreError, any>
   /** Requeues items for which no fiber waits any more. The caller provides the store. */
   readonly requeue: (items: ReadonlyArray<A>) => Effect.Effect<unknown, StoreError, any>
-  /** For a caller that takes in an uninterruptible region. It can still be interrupted while another fiber takes for it. */
+  /**
+   * For a caller that takes in an uninterruptible region: the `restore` of its `uninterruptibleMask`. It lets the
+   * caller be interrupted while it waits for the first fiber.
+   */
   readonly restore?: (<B>(wait: Effect.Effect<B>) => Effect.Effect<B>) | undefined
 }
 
+/** What a waiting fiber is woken with: its item, or `"first"` if it is now its turn to take for all. */
 type TakeResult<A> = ReadonlyArray<A> | "first"
 
 export class GroupTake<A> {
@@ -115,14 +119,16 @@ export class GroupTake<A> {
       let given: TakeResult<A> | undefined
       const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
       return Effect.suspend(() => {
-        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`TimeSlices.ts`).
+        // The fiber was interrupted. It may have been woken already, because a handler's fiber can be made to wait for
+        // its time slice after that (`TimeSlices.ts`). Then it must pass on what it was given.
         if (given === "first") return Effect.sync(() => this.startNext())
         if (given !== undefined) return this.requeue(given, source)
         // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached
         // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
         this.waiting.remove(position)
-        // In an outage, the first fiber may retry for a long time.
+        // That wait is limited by the deadline of the interruption, because in an outage the first fiber may retry for
+        // long.
         return isTakenFor ? this.shape.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
       })
     })
@@ -135,8 +141,8 @@ export class GroupTake<A> {
 
   private takeForAll(source: Source<A>): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
     const present = () => Math.min(this.maxFibers, 1 + this.waiting.length)
-    // An attempt that has found too few items has read to the end of the collection, and so conflicts with each new
-    // item. Its retry asks only for as many as it has found.
+    // An attempt that has found fewer items than it wanted has read to the end of the collection, and so conflicts with
+    // each new item. To avoid another such conflict, the retry asks only for as many items as that attempt has found.
     const atStart = oncePerAttempt(() => (this.taken > 0 ? this.taken : present()))
     const wanted = (tx?: TxView): number => {
       this.fibers = tx === undefined ? present() : Math.min(atStart(tx), present())
@@ -237,7 +243,9 @@ export class GroupTakes<A> {
  * Returns the store in which a fiber can share commits with other fibers, or `undefined` if the fiber must take by
  * itself:
  * - The store is in memory, where a commit costs no round trip, or is closed.
- * - The fiber is in a transaction, in a SQL transaction or under a lock. Its take must be tied to that.
+ * - The fiber is in a transaction, an `Effect.tx`, a SQL transaction or a workflow, or under a lock. Its take must be
+ *   tied to that.
+ * - Another version of Weft has opened the store.
  * - Values are decoded by effects, or the fiber has another clock than the store. The first fiber would use its own
  *   services for all.
  */

@@ -40,8 +40,8 @@ import { shapeOf } from "./GroupTake.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /**
- * After a conflict, so many takes ask for allotments. Then a take reads again, to find out whether the other consumers are
- * still there. A read needs only one commit.
+ * After a conflict, this many takes ask for allotments. Then a take tries the normal way again, which needs only one
+ * commit, to find out whether the other consumers are still there.
  */
 const allotmentsPerConflict = 64
 
@@ -55,7 +55,10 @@ export interface TakeRequest<R> {
   readonly label: string
   /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
   readonly wanted: (tx?: TxView) => number
-  /** Is told how many items the commit in flight takes at most, and after an allotment how many it really took. */
+  /**
+   * Called with the number of items that the commit in flight takes. For an allotment, it is called twice: before with
+   * the most that it may take, and afterwards with the real number.
+   */
   readonly found?: (count: number) => void
   /** Takes without an allotment: reads up to `max` items and removes them. It may wait for items. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
@@ -114,16 +117,17 @@ export class QueueAllotments {
         wokenMillis = tx.nowMillis()
       } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
-        // than this attempt took. Twice that time is enough to stand back.
+        // than this attempt took. From now on, woken takes stand back for twice that time.
         this.standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
-      // Other takes of this process may have begun to ask for allotments meanwhile, and a read would lose to each of
-      // these allotments. Takes of several items go on reading, because many of their allotments would find the queue
-      // empty.
+      // Other takes of this process may have begun to ask for allotments meanwhile. A read would lose to each of these
+      // allotments, so this take asks for one, too. That applies only to a take of one item. Takes of several items go
+      // on reading, because many of their allotments would find the queue empty.
       if (mayAllot && max === 1 && this.isAllotting(engine)) return "allotment"
-      // An allotment is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
-      // Its conflict may then have been with an offer, not with another consumer.
+      // After a conflict with another process, switch to allotments only if the queue has all `max` items. A take that
+      // finds fewer has read to the end of the queue, so its conflict may have been with an offer, not with another
+      // consumer.
       const isContended =
         mayAllot &&
         max > 0 &&

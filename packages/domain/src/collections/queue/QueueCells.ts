@@ -38,7 +38,7 @@ const numberLength = 9
  */
 const maxDueItems = 256
 
-/** A take reads the delayed items up to the next multiple of this time, in milliseconds. */
+/** A take reads the delayed items up to the next multiple of this many milliseconds. `findDue` says why. */
 const dueStepMillis = 50
 
 /** Most items at the front of each section that an eviction looks at. */
@@ -77,7 +77,10 @@ export class QueueCells {
   /** Counts the items of all sections. */
   readonly capacity: ShardedCapacity
   readonly maxDeliveries: number
-  /** Runs once when a take waits. Makes this process watch the sessions, if any of them holds items of this queue. */
+  /**
+   * A chore that is scheduled when a take waits. If any item of this queue is in flight, it makes this process watch
+   * for dead sessions, whose items must be requeued (`observeHandlers` in `makeQueue.ts`).
+   */
   observing: Chore | undefined = undefined
   private readonly base: Collection<any>
   /** Backoff in milliseconds after the given number of deliveries. */
@@ -205,7 +208,10 @@ export class QueueCells {
     return this.items + (this.first === undefined ? "" : suffix.slice(-numberLength)) + suffix
   }
 
-  /** The stamp of an item, whichever section its key is in. Refuses an item that the transaction has offered itself. */
+  /**
+   * The stamp of an item, whichever section its key is in. Throws if the same transaction has offered the item, because
+   * it gets its stamp only at the commit.
+   */
   stampOf(key: Key): Stamp {
     return decodePart(committedStamp(this.base.name, this.keySuffix(key)), 0).part as Stamp
   }
@@ -288,8 +294,9 @@ export class QueueCells {
   }
 
   /**
-   * Returns the first delayed items that are due. A range that ends now is in no cache, so each take would need a round
-   * trip for it. So this reads a little further, to an end that stays the same for `dueStepMillis`.
+   * Returns the first delayed items that are due. A range that ends at the current time would be different at each
+   * take, so the read cache would never have it. So this reads a little further, to an end that stays the same for
+   * `dueStepMillis`, and filters the result.
    */
   private findDue(tx: TxView, limit: number, read: Read): ReadonlyArray<Item> {
     const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
@@ -317,6 +324,7 @@ export class QueueCells {
    */
   wait(tx: TxView, waitsFor?: object): never {
     this.wakeWhenDue(tx)
+    // `scheduleEviction` runs any chore in the background. This one evicts nothing.
     scheduleEviction(tx, this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
     if (waitsFor !== undefined) waitInQueue(tx, waitsFor)
     throw retry
@@ -385,7 +393,10 @@ export class QueueCells {
     }
   }
 
-  /** Like `undoDelivery`, but counts an interruption, and delays an item that has had many. */
+  /**
+   * Requeues an item whose handler was interrupted. As in `undoDelivery`, that counts as no delivery. But it counts as
+   * an interruption, and an item that has had many gets a backoff.
+   */
   requeueInterrupted(tx: TxView, { inFlight }: RequeueItem): void {
     const value = tx.get(inFlight)
     if (value === undefined) return
@@ -394,7 +405,10 @@ export class QueueCells {
     putBack(tx, cleanup, ValueMetadata.withInterruptions(withoutLastDelivery(value), interruptions))
   }
 
-  /** Moves an item that this process can't decode among the due ones, where it can be passed (`UnreadableItems.ts`). */
+  /**
+   * Moves an item that this process can't decode to the delayed section, as due now. There this process can skip it,
+   * and a process that can decode it takes it next (`UnreadableItems.ts`).
+   */
   setAside(tx: TxView, { key, value }: Item): void {
     if (key.startsWith(this.delayed)) return
     tx.delete(key)

@@ -54,6 +54,8 @@ export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments):
     take: (tx, count, session) => {
       const { isMore, items } = unreadable.nextAvailable(tx, count)
       if (items.length > 0) return deliver(tx, items, session)
+      // If there may be more items behind unreadable ones, don't wait. `isPrepared` makes the caller commit and take
+      // again.
       return isMore ? [{ isPrepared: true }] : cells.wait(tx, base)
     },
     allotting: { allotments, collect: deliver },
@@ -126,9 +128,12 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
   })
 
 /**
- * Requeues an item. After a failure it waits for its next delivery, or becomes a dead letter. An interruption is no
- * delivery, and if its worker stops, nothing counts at all. Does nothing if the session has ended, because then the
- * cleanup action applies.
+ * Requeues an item whose handler has not succeeded:
+ * - After a failure, the item waits for its next delivery, or becomes a dead letter.
+ * - An interruption counts as no delivery. It counts as an interruption of the item, unless `isOfWorker` is set. That
+ *   says that the caller is a worker, which is only interrupted when it stops.
+ *
+ * Does nothing if the session has ended, because its cleanup action then requeues the item.
  */
 export const requeue = <A>(
   queue: Queue<A>,

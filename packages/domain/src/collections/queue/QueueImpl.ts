@@ -118,6 +118,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     let reserved = cells.reserve(tx, encoded.length)
     if (reserved < encoded.length && strategy === "suspend") {
       if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
+      // Offers of one item share a wait queue, so that only the first of them waits in the store. `this.offer` only
+      // serves as the identity of that queue.
       if (encoded.length === 1) waitInQueue(tx, this.offer)
       throw retry
     }
@@ -130,7 +132,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       if (reserved > 0) first = encoded.length - reserved
     }
     for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
-    // Reports tell the age of items. A sliding queue may be a buffer that nobody takes from, so its items are never late.
+    // Offers are counted so that reports can tell how long items have waited. A sliding queue may be a buffer that
+    // nobody takes from, so its offers are not counted, and its items never appear as late.
     if (reserved > 0 && this.#strategy !== "sliding") reporterOf(tx)?.tally("offer", this.name).call()
     return first + reserved
   }
@@ -165,8 +168,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   /**
    * Decodes the next items of the queue. No item is skipped, so one that this process can't read fails the take.
    *
-   * Fibers that share a take must each get what they would get alone. So with `isShared`, the result ends before such an
-   * item, unless that is the first.
+   * `isShared` says that the take is for several fibers. Each must get what it would get alone. So the result then ends
+   * before the unreadable item, and the take fails only if that is the first item.
    */
   #decodeNext(tx: TxView, items: ReadonlyArray<Item>, isShared = false): ReadonlyArray<TakenItem<A>> {
     const found: Array<TakenItem<A>> = []
@@ -224,7 +227,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return {
       label,
       byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
-      // If an allotted item is unreadable, the allotment ends and its items go back. The take then reads, and fails there.
+      // If an allotted item is unreadable, take nothing, so that all items go back to the queue. The take then falls
+      // back to a normal read, which reports the error.
       collect: (tx, allotted) =>
         Result.getOrElse(
           tryRead(() => this.#decodeNext(tx, allotted, isShared)),
@@ -245,6 +249,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   #findItems(tx: TxView, min: number, max: number, isShared: boolean): ReadonlyArray<TakenItem<A>> {
     const found = this.#decodeNext(tx, this.cells.nextAvailable(tx, max), isShared)
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
+    // If a dead process has left items in flight, have them requeued.
     recoverAbandoned(tx, this.base.store)
     return found.slice(0, this.#countReturnable(tx, found, min))
   }
@@ -257,7 +262,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const max = limitsOf(tx).requestBytes
     let bytes = 0
     const end = items.findIndex(({ item }, i) => {
-      // A key counts 8 times as an estimate: that commit has it in reads and writes, and also has the keys of counters.
+      // This is an estimate. Each key counts 8 times, because the commit that writes the items back has it in its reads
+      // and its writes, and also has the keys of counters.
       bytes += item.value.size + 8 * item.key.length
       return i > 0 && bytes > max
     })

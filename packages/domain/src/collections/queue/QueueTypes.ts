@@ -231,7 +231,7 @@ export interface DQueue<in out A, out R = Store> {
   readonly values: (page?: { readonly limit?: number | undefined }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
-   * counts until its take has ended, although `values` and `peek` may miss it a round trip earlier.
+   * that another process is taking right now still counts, although `values` and `peek` may no longer show it.
    *
    * - Conflicts: offers, takes and acknowledgements.
    * - Cost: 1 range of at most 17 counters, 1 read.
@@ -256,9 +256,9 @@ export interface DQueue<in out A, out R = Store> {
    * as in `DMap.clear`.
    *
    * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
-   * - Conflicts: writers that change the number of items being processed or dead. In steps, takers of the items of a
-   *   step.
-   * - Cost: as `size`, and a few range deletions. In steps, it reads every item.
+   * - Conflicts: writers that change the number of items being processed or dead. If it takes several transactions,
+   *   each conflicts with the takers of the items that it removes.
+   * - Cost: as `size`, and a few range deletions. If it takes several transactions, it reads every item.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
@@ -300,8 +300,9 @@ export interface DQueue<in out A, out R = Store> {
     handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2> & NoPromise<B>,
     options?: {
       /**
-       * For a worker that repeats this call: how long the handler may go on after you interrupt it. So a deploy cuts off
-       * no shorter work. Default: none.
+       * How long the handler may go on after you interrupt this call. Default: not at all. It is meant for a worker
+       * that calls `process` in a loop. With `"30 seconds"`, a handler that needs less than that can finish when a
+       * deploy stops the worker.
        */
       readonly grace?: Duration.Input | undefined
     }
@@ -310,8 +311,9 @@ export interface DQueue<in out A, out R = Store> {
    * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise
    * it is delivered again, as with `process`.
    *
-   * - Errors: closing with success waits for the store, and can fail, too. So handle errors outside the scope. After
-   *   `Unavailable`, the lease was lost, and the item is delivered again. After `CommitUnknown`, it may be.
+   * - Errors: when the scope closes with success, it waits until the store has removed the item. That can fail, too, so
+   *   handle errors outside the scope. After `Unavailable`, the lease was lost, and the item is delivered again. After
+   *   `CommitUnknown`, the item is either gone or delivered again.
    * - Conflicts: as `take`.
    * - Cost: 2 transactions, and a session for the process.
    */

@@ -98,8 +98,8 @@ export const makeQueue = <S extends Schema.Constraint>(
     {
       ...options,
       name,
-      // The order of priorities is encoded in the keys, so it can't change later. As a part of the kind, a change fails
-      // with `SchemaMismatch`.
+      // The order of priorities is encoded in the keys, so it can't change later. The store records the kind. So with
+      // the order in the kind, a process that has another order fails with `SchemaMismatch`.
       kind: first === "highest" ? `${kind} (highest first)` : kind,
       value: codecOf(options.value)
     },

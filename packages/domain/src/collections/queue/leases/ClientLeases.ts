@@ -2,9 +2,10 @@
  * Takes items of a queue or of a job queue for a client of a server, under the client's session. The client runs the
  * handler, and tells any server of the store how it has ended. So a server keeps nothing of a lease in its memory.
  *
- * The client names each lease by the id of the request that took the item (`ClientRequests.ts`). The client's session
- * has a cell for each lease, in the slot `("lease", collection, stamp)`, which refers to the item. That cell is stored
- * as a cleanup action that does nothing, so it disappears with the session.
+ * The client names each lease by the id of the request that took the item. That request is recorded with a stamp
+ * (`ClientRequests.ts`). For each lease, the client's session has a cell in the slot `("lease", collection, stamp)`,
+ * which refers to the item. That cell is stored as a cleanup action, so that it disappears with the session. The action
+ * removes no keys, and its field `nonce` holds the reference.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -31,7 +32,7 @@ export interface Leasable<H extends LeasedItem, B> {
   readonly heldAt: (tx: TxView, reference: Key, session: Sessions.Session) => H | undefined
   /** Acknowledges an item or requeues it. Returns `false` if it does not belong to the lease any more. */
   readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
-  /** Called in the transaction in which a handler gives its item up. */
+  /** Called in the transaction that ends the lease of a handler, with the handler's exit. */
   readonly onEnd?: (tx: TxView, held: H, exit: Exit.Exit<unknown, unknown>) => void
 }
 
@@ -77,6 +78,8 @@ export class ClientLeases<H extends LeasedItem, B> {
         tx.prefetch([session.existsKey, ...(provider.keys ?? [])], [ClientRequests.rangeOf(session, id)])
         if (!Sessions.exists(tx, session)) return { ended: session }
         const earlier = ClientRequests.find(tx, session, id)
+        // The request is known. Either the client has sent it again, and gets the same item. Or it is `"late"`: the
+        // client has ended it before it arrived.
         if (earlier !== undefined) return earlier === "late" ? undefined : this.find(tx, session, earlier.stamp)?.held
         const [item] = provider.take(tx, 1, session)
         if ("unreadable" in item! || "isPrepared" in item!) return item
@@ -95,9 +98,11 @@ export class ClientLeases<H extends LeasedItem, B> {
   }
 
   /**
-   * Ends a lease: acknowledges or requeues the item, as the handler's `exit` says. Without an `exit`, the client never
-   * got the item or its worker stops, so the take is undone. If that take has not reached the store yet, it will do nothing. Returns
-   * `false` if the item did not belong to the lease any more. Idempotent.
+   * Ends a lease: acknowledges or requeues the item, as the handler's `exit` says. Returns `false` if the item did not
+   * belong to the lease any more. Idempotent.
+   *
+   * The client passes no `exit` if it never got the item, or if its worker stops. The take is then undone. If that take
+   * has not reached the store yet, it will do nothing when it arrives.
    */
   end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {
     return this.endBy(this.of.end, id, exit)
@@ -115,6 +120,8 @@ export class ClientLeases<H extends LeasedItem, B> {
         const found = this.find(tx, session, ClientRequests.end(tx, session, id))
         if (found !== undefined) Sessions.dropCleanup(tx, session, found.slot)
         if (found?.held !== undefined && exit !== undefined) this.of.onEnd?.(tx, found.held, exit)
+        // `true`: there is no lease, so nothing is left to do. `false`: the lease has lost its item. Otherwise the
+        // item.
         return found === undefined || (found.held ?? false)
       })
       return Effect.flatMap(ending, (held) => {
@@ -129,8 +136,9 @@ export class ClientLeases<H extends LeasedItem, B> {
   }
 
   /**
-   * Like `end` after a success, for a client that must know whether the item is gone. Fails with the code `SessionEnded`
-   * if the item will be delivered again. So `false` means that the item was removed while its handler ran.
+   * Like `end` after a success, for a client that must know whether the item is gone. Returns `true` if this call has
+   * acknowledged the item, and `false` if the item was removed while its handler ran. Fails with the code
+   * `SessionEnded` if the item will be delivered again.
    */
   acknowledge(
     id: ClientRequests.RequestId,

@@ -34,15 +34,18 @@ export interface LeasedItem {
   readonly sinceMillis: number
 }
 
-/** Says that a take has met an item that this process can't decode, and has requeued the item for another process. */
+/**
+ * The result of a take that has met an item that this process can't decode, and has left it for another process.
+ * `unreadable` is the item's label.
+ */
 export interface Unreadable {
   readonly unreadable: string
   readonly why: string
 }
 
 /**
- * Says that a take has found no item, but must not wait: it has written something that a wait would undo, or has more to
- * look at. So the take commits, and the caller takes again.
+ * The result of a take that has found no item, but must not wait. Either it has written something that a wait would
+ * undo, or there are more items to look at. So the take commits, and the caller takes again.
  */
 export interface Prepared {
   readonly isPrepared: true
@@ -81,7 +84,10 @@ type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<bo
 interface HandleOptions<H> {
   /** For how long the handler may go on after its caller is interrupted. */
   readonly graceMillis?: number | undefined
-  /** If the result could not be stored, and a failure was recorded instead, returns why. `handle` fails with that error. */
+  /**
+   * Returns an error if the handler has succeeded, but its result could not be stored, so that a failure was recorded
+   * instead. `handle` then fails with that error.
+   */
   readonly refusalOf?: (held: H) => StoreError | undefined
 }
 
@@ -166,7 +172,8 @@ export class LeasedHandlers<H extends LeasedItem> {
     if (refused !== undefined) return refused
     return Effect.flatMap(patiently(this.provider.base.store, this.groupTakes.takeOne), (taken) => {
       if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
-      // The outcome of the take may have come after the lease. The end of the session then requeues the item.
+      // The commit's outcome may have arrived only after the session's lease was lost. The cleanup of that session then
+      // requeues the item, so take another one.
       return taken.session.isLost() ? this.take : Effect.succeed(taken)
     })
   })
@@ -233,7 +240,10 @@ export class LeasedHandlers<H extends LeasedItem> {
     )
   }
 
-  /** Like `end`. But a success tells the caller that the item is gone, so this waits until the store has confirmed that. */
+  /**
+   * Like the method `end`, but after a success it waits until the store has confirmed that the item is gone, because
+   * the caller relies on that. Returns `false` if the handler has succeeded, but the item will be delivered again.
+   */
   private finish<B, E>(
     held: H,
     exit: Exit.Exit<B, E>,
@@ -250,8 +260,9 @@ export class LeasedHandlers<H extends LeasedItem> {
    * Acknowledges or requeues an item after its handler has ended. If the store does not answer, that goes on in the
    * background, so that the item does not stay in flight.
    *
-   * Returns `false` if the lease is known to be lost, and the handler has succeeded or was interrupted because of the loss.
-   * `true` confirms nothing.
+   * Returns `false` if the handler's run does not count, because the lease is known to be lost: the handler has either
+   * succeeded in vain, or was interrupted by that loss. Otherwise returns `true`. That does not mean that the store has
+   * confirmed anything.
    */
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))

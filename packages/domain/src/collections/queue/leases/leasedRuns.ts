@@ -28,8 +28,9 @@ export const interruptedByItself = Exit.die(new Error("the handler was interrupt
  * Returns the exit of a handler, but turns an interruption into a failure if the handler has interrupted itself. An
  * interrupted item is requeued without a backoff, so such a handler would otherwise run again at once, over and over.
  *
- * The interruption came from outside if the session is lost, or if the calling fiber is interrupted, too. `restore`,
- * from that fiber's `uninterruptibleMask`, shows whether it is.
+ * The interruption came from outside if the session is lost, or if the calling fiber is interrupted, too. To find out
+ * the latter, this runs an empty effect under `restore`, which is from that fiber's `uninterruptibleMask`. A pending
+ * interruption then takes effect.
  */
 export const failIfInterruptedByItself = <B, E>(
   { session }: UnderSession,
@@ -46,6 +47,7 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
   handler: (held: H) => Effect.Effect<A, E, R>,
   running?: Set<Fiber.Fiber<unknown, unknown>>
 ): Effect.Effect<A, E, R> =>
+  // A race with a single effect serves only to run that effect in a fiber of its own.
   Effect.raceAllFirst([
     Effect.withFiber((fiber) => {
       running?.add(fiber)
@@ -62,7 +64,7 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
 
 /**
  * Ends the scope of `takeLeased` with an error unless the store confirms that its item is gone. The type of a finalizer
- * can't express an error, so the cast hides it. `takeLeased` declares it.
+ * can't have an error, so the cast hides it. The type of `takeLeased` has the error instead.
  */
 export const failUnlessGone = <R>(isGone: Effect.Effect<boolean, StoreError, R>, label: string) =>
   Effect.filterOrFail(isGone, identity, () =>
@@ -83,8 +85,8 @@ export const withGraceOf = <A, E, R>(
   options?.grace === undefined ? use(undefined) : Effect.flatMap(inMillis("The grace of a handler", options.grace), use)
 
 /**
- * Returns the exit of a handler. If the caller is interrupted, the handler may go on for the grace. Call it in an
- * uninterruptible region, whose `restore` this is.
+ * Runs a handler, and returns its exit. If the caller is interrupted, the handler may go on for `graceMillis` before it
+ * is interrupted, too. Call this inside `uninterruptibleMask`, and pass the `restore` of that mask.
  */
 export const exitWithinGrace = <A, E, R>(
   handler: Effect.Effect<A, E, R>,
