@@ -173,7 +173,9 @@ export interface Barrier<out R = never> {
 /** The term of office of a leader. */
 export interface Term {
   /**
-   * Number of the term. It never falls. If it grows by 1, a reader has missed no term. It grows by more after a loss of
+   * Number of the term. It never falls. Usually it is 1 more than that of the term before. It jumps by more after a
+   * loss of commits, a move to another store, a time in which no process had a session, or 40 days without a new term.
+   * So if it has grown by exactly 1, you have missed no term.
    * commits, a move to another store, a time without any session, or 40 days without a new term.
    */
   readonly number: number

@@ -12,13 +12,13 @@ import { encodePart } from "./keys/KeyCodec.ts"
 import { moves } from "./SystemKeys.ts"
 import { jsonOf } from "./values/JsonValue.ts"
 
-/** Has an `Origin`, once a move or a restore has filled the place. Every user may read it. */
+/** The cell that holds the `Origin`, once a move or a restore has filled the place. Every user may read it. */
 export const originKey: Key = moves + encodePart("origin")
 
-/** Has the last `LostCommits` that a process has noticed, for `weft problems`. */
+/** The cell that holds the last `LostCommits` that a process has noticed, for `weft problems`. */
 export const lossKey: Key = moves + encodePart("loss")
 
-/** How many past epochs a place remembers. A process that has slept through more learns of no loss. */
+/** How many past epochs a place remembers. If a process has missed more epochs than that, it can't detect a loss. */
 export const maxPastEpochs = 8
 
 /** What a backend knows of the place that holds its store. */
@@ -28,9 +28,9 @@ export interface Place {
   /** The first and the last version of each past epoch, oldest first, and then the first version of the present one. */
   readonly epochBounds?: ReadonlyArray<Version> | undefined
   /**
-   * The store had no higher version at this time. An older copy of the store may have replaced it, and have since
-   * counted past the versions that it lacks. A process that saw a higher version before this time can still tell the
-   * loss.
+   * Says that at `atMillis`, the store's highest version was `version`. This reveals a loss that versions alone don't
+   * show. Suppose that an older copy has replaced the store, and new commits have since reached the lost versions
+   * again. A process that had seen a higher version before `atMillis` still knows that commits were lost.
    */
   readonly checkpoint?: { readonly version: Version; readonly atMillis: number } | undefined
   /** The last loss that the backend has noticed. `Store.layer` reports it in the epoch that follows. */
@@ -80,7 +80,8 @@ export const seenOf = (found: Found, nowMillis: number): Seen => ({
   identity: identityOf(found),
   place: found.place.name,
   version: found.version,
-  // Otherwise a clock that was set back would make a new version look like a lost one.
+  // Never before the checkpoint. Otherwise, if the clock was set back, a new version would look as if it had been seen
+  // before the checkpoint, and so as if it were lost.
   atMillis: Math.max(nowMillis, found.place.checkpoint?.atMillis ?? 0)
 })
 
@@ -101,7 +102,9 @@ const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => 
 /** Whether the store still has every commit that the process has seen. */
 const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
   if (seen.version > version) return false
+  // The store is in another place now. It has what the move or the restore has copied.
   if (seen.place !== place.name) return origin !== undefined && seen.version <= origin.upTo
+  // The place is the same, but a move or a restore has filled it since the process has seen it.
   if (origin !== undefined && epochOf(seen.version) < origin.epoch && origin.epoch <= epochOf(version))
     return !origin.hasReplaced || seen.version <= origin.upTo
   const { checkpoint, epochBounds } = place
@@ -109,7 +112,11 @@ const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
   return epochBounds === undefined || isWithin(epochBounds, seen.version)
 }
 
-/** `isSuccessor`: if this is another store, it was created in the stead of the one that the process has seen. */
+/**
+ * Compares the store that a process has seen with the one that it finds now. `isSuccessor` matters only if these are
+ * different stores. It says that the new one was created to replace the old one, so the verdict is `emptied` instead of
+ * `other`.
+ */
 export const compare = (seen: Seen, found: Found, isSuccessor: boolean): Verdict => {
   if (seen.place !== found.place.name && seen.identity !== identityOf(found)) return isSuccessor ? "emptied" : "other"
   if (hasAll(found, seen)) return "same"

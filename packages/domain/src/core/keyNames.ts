@@ -9,12 +9,18 @@ import * as Result from "effect/Result"
 import type { Key } from "./keys/Key.ts"
 import { decodePart, formatPart } from "./keys/KeyDecode.ts"
 
-/** Marks a key as the beginning of a range, so that it is not named like that one key. No part begins with this byte. */
+/**
+ * Marks a key as the beginning of a range, so that it is not described as that single key. It appends a byte with which
+ * no key part begins. `format` can't decode such a key, and writes it in hex, which `isRange` recognizes.
+ */
 export const asRange = (start: Key): Key => `${start}\xfe`
 
 const isRange = (formatted: string): boolean => formatted.startsWith("0x")
 
-/** The parts of a key that `format` has written. The end of a range is no tuple, but it begins with whole parts. */
+/**
+ * Splits a key that `format` has written as text into its parts. A key that is written in hex is no valid tuple, but it
+ * begins with whole parts. So those are decoded, up to the first byte that fails.
+ */
 const partsOf = (formatted: string): ReadonlyArray<string> => {
   if (!isRange(formatted)) return formatted.match(/"(?:[^"\\]|\\.)*"?|[^\s,()]+/g) ?? []
   const key = (formatted.slice(2).match(/[\da-f]{2}/g) ?? [])
@@ -82,7 +88,10 @@ const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): stri
   return first === "indexes" ? "its indexes" : "its size"
 }
 
-/** `formatted` is a key as `format` or a metric has it. `kinds` has the stored kind of each collection, and perhaps what `withIndexNames` adds. */
+/**
+ * Describes a key in the user's words. `formatted` is the key as text, from `format` or from a metric. `kinds` has the
+ * stored kind of each collection by its name, and perhaps the names of indexes (`withIndexNames`).
+ */
 export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>): string => {
   const parts = partsOf(formatted)
   const [name = "", ...rest] = parts.map(plain)

@@ -249,7 +249,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   #findItems(tx: TxView, min: number, max: number, isShared: boolean): ReadonlyArray<TakenItem<A>> {
     const found = this.#decodeNext(tx, this.cells.nextAvailable(tx, max), isShared)
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
-    // If a dead process has left items in flight, have them requeued.
+    // Dead processes may have left items in flight. Have them requeued, although this take does not wait.
     recoverAbandoned(tx, this.base.store)
     return found.slice(0, this.#countReturnable(tx, found, min))
   }

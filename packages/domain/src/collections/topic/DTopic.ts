@@ -4,6 +4,9 @@
  *
  * Conflicts: `publish` reads nothing, so publishers don't conflict. Readers don't disturb them. Two transactions that
  * read the same subscription conflict. Cost: one cell per message, one per subscription.
+ *
+ * In the code, a *cursor* is the last part of a message's key. A reader's cursor is that of the last message that it
+ * has read (`Cursor.ts`).
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -162,7 +165,9 @@ export interface DTopic<in out A, out R = Store> {
    */
   readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
   /**
-   * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is of
+   * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is
+   * of another store, or an import has replaced its message. To be sure that the stream has started before you publish,
+   * use `Changes.listen`.
    * another store, or an import has replaced its message. `Changes.listen` waits until the stream has found its start.
    *
    * - Conflicts: none, each page is a transaction of its own.
@@ -274,7 +279,10 @@ class Impl<A> implements DTopic<A, any> {
     this.#retention = retention
   }
 
-  /** Refuses a message that the transaction has published itself. */
+  /**
+   * Returns the cursor of a message's key. Throws if this transaction has published the message, because it gets its
+   * stamp only at the commit.
+   */
   #cursorOf(key: Key): Cursor {
     return committedStamp(this.name, key.slice(this.#base.items.length))
   }
@@ -388,7 +396,10 @@ class Impl<A> implements DTopic<A, any> {
     return this.#isLost(tx, cursor) ? this.#beforeNewer(tx, cursor) : cursor
   }
 
-  /** Returns the cursor of `trim` or `seek`. For them, `undefined` must not stand for the end of the topic. */
+  /**
+   * Returns the cursor for the argument of `trim` or `seek`. Throws for `undefined`, which `#startCursor` would take
+   * for the end of the topic. A `trim` would then remove all messages.
+   */
   #targetCursor(tx: TxView, method: string, to: From): Cursor {
     if (to === undefined) throw undefinedSelection(method, "its position")
     return this.#startCursor(tx, to)
@@ -406,8 +417,8 @@ class Impl<A> implements DTopic<A, any> {
     const { items } = this.#base
     if (cursor <= this.#retention.removedUpTo(tx)) return false
     const [next] = tx.range({ start: items + cursor, end: this.#itemsEnd, limit: 1 })
-    // An eviction may have removed the cursor's message from the middle of the topic. It leaves the last of the expired
-    // messages, so the next message is then an expired one.
+    // An eviction may have removed the cursor's message from the middle of the topic. Of several expired messages in a
+    // row, it always leaves the last one (`Retention.ts`). So in that case the next message is an expired one.
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value, next.key)))
       return false
     if (epochOfCursor(cursor) < tx.epoch) return true
@@ -422,9 +433,9 @@ class Impl<A> implements DTopic<A, any> {
    * begin a new one. Messages from that time are new, but their stamps sort before the cursor, so the reader would skip
    * them.
    *
-   * Their tags give them away, because a tag has the time of publishing. So this goes back over the messages of earlier
-   * epochs whose tags are newer than the cursor's, at most `maxLastMessages`. Within the cursor's own epoch it ignores
-   * tags: publishers' clocks differ, and the stamps have the true order there.
+   * They can be recognized by their tags, because a tag has the time of publishing. So this moves the cursor back over
+   * the messages of earlier epochs whose tags are newer than the cursor's, at most `maxLastMessages`. Within the
+   * cursor's own epoch it ignores tags: publishers' clocks differ, and the stamps have the true order there.
    */
   #beforeNewer(tx: TxView, lost: Cursor): Cursor {
     const { items } = this.#base
@@ -492,6 +503,7 @@ class Impl<A> implements DTopic<A, any> {
       this.#base.operation("messages", (tx) => {
         if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: tx.epoch }
         const cursor = this.#withTag(tx, from)
+        // Called only because it throws for a position of another store. A lost message is handled by each page below.
         this.#isLost(tx, cursor)
         return { cursor, epoch: epochOfCursor(cursor) }
       })
@@ -559,8 +571,9 @@ class Impl<A> implements DTopic<A, any> {
    * Returns the handle of a subscription without creating the subscription. A server uses this, because a client's call
    * has only the name.
    *
-   * A client takes a message only after its handler, and the store may have lost commits meanwhile. With `keepsEpoch`,
-   * the take leaves it to the next message to say so.
+   * `keepsEpoch` is for `process` of a client. The client reads a message, runs its handler, and only then calls `take`
+   * to move on. The store may have begun a new epoch in between. With `keepsEpoch`, `take` does not record that epoch,
+   * so the next message still has `hasMissed`.
    */
   readonly subscription = (name: string, keepsEpoch = false): Subscription<A, any> => {
     const cursorIn = (tx: TxView): Cursor => {
@@ -622,6 +635,7 @@ class Impl<A> implements DTopic<A, any> {
         ),
       seek: (to) =>
         this.#base.operation("seek", (tx) => {
+          // Throws if the subscription was removed.
           cursorIn(tx)
           tx.set(this.#subscriptionKey(name), cursorValue(this.#targetCursor(tx, "seek", to)))
           if (isPosition(to)) tx.set(this.#epochKey(name), fromCounter(epochOf(to.version)))

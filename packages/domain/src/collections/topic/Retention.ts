@@ -23,8 +23,8 @@ import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
 export const maxPageMessages = 256
 
 /**
- * A sweep starts over when a message that it has passed expires. That costs a read of all passed messages, so the sweep
- * first waits at least this long for each of them, in milliseconds.
+ * A sweep starts over when a long-lived message that it has passed expires. It must then read all passed messages
+ * again. To limit that cost, it starts over no sooner than this many milliseconds for each message that it has passed.
  */
 const restartMillisPerMessage = 1
 
@@ -98,7 +98,8 @@ export class Retention {
 
   private trimFront(tx: TxView, limit: number): { readonly nextMillis: number; readonly front?: Item } {
     const now = tx.nowMillis()
-    // Each short process that publishes looks here, and usually nothing has expired.
+    // Read only one message at first. Even a short-lived process that only publishes comes here, and usually nothing
+    // has expired.
     const first = this.page(tx, this.base.items, 1)
     const found = first.some((message) => expiresAt(message) <= now) ? this.page(tx, this.base.items, limit) : first
     const firstLive = found.findIndex((message) => expiresAt(message) > now)
@@ -126,6 +127,7 @@ export class Retention {
     let nextMillis = found.length < limit ? never : now
     for (const [i, message] of found.entries()) {
       if (expiresAt(message) <= now) {
+        // Delete an expired message only when the next one has expired too, so that the last one in a row stays.
         if (i > 0 && expiresAt(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
         from = message.key
       } else if (this.isLongLived(tx, message)) {

@@ -60,14 +60,16 @@ export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) =>
 })
 
 /**
- * The end of the last release of each session. A client sends its next request right behind a release. If it overtook that,
- * it would queue behind its own lock, which costs more commits and counts towards `maxWaiters`.
+ * For each session, completes when its last release has ended. `request` waits for that. A client sends its next
+ * request right after a release, without waiting for the response. If the request overtook the release, it would queue
+ * behind the client's own lock, which costs more commits and counts towards `maxWaiters`.
  */
 const lastReleases = sharedByCopies("lastReleases", () => new WeakMap<Sessions.Session, Deferred.Deferred<void>>())
 
 /**
- * Runs `self`, which requests one lock or arrives at one barrier, for a client. What it takes stays until `release`, also
- * if it fails or is interrupted. `tree` is the name of the lock's tree, if it is in one.
+ * Runs `self` for a client. `self` requests one lock, or arrives at one barrier. The request stays in the store until
+ * the client calls `release`, even if `self` fails or is interrupted. `tree` is the name of the lock's tree, if it is
+ * in one.
  */
 export const request = <A, Id>(
   store: StoreKey<Id>,
@@ -86,7 +88,10 @@ export const request = <A, Id>(
   )
 }
 
-/** Reads those of the client's locks in a tree that it still has. Their tokens are as of now. */
+/**
+ * Reads the locks with these stamps, and leaves out those that the client no longer has in this tree. The token of each
+ * is computed from the version of this read.
+ */
 const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string, stamps: ReadonlyArray<Key>) {
   const session = yield* ClientSessions.current(store)
   const { engine } = Context.getUnsafe(yield* Effect.context(), store)
@@ -102,7 +107,10 @@ const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string,
   })
 })
 
-/** A client may name the record of another tree, or that of an upgrade. */
+/**
+ * Returns the record of a lock in this tree. The key comes from a client, so it may also be the record of a lock in
+ * another tree, or that of an upgrade request. The result is then `undefined`.
+ */
 const recordIn = (tx: TxView, tree: Key, key: Key): Unlock | undefined => {
   const value = tx.get(key)
   // The records of tree locks have this kind.
@@ -144,7 +152,10 @@ const nodesOf = ({ read, write }: Change["claims"]) => Rules.expand(read.map(Loc
 
 const labelOf = (tree: string): string => `lock tree "${tree}"`
 
-/** Extends a lock, and returns its new token. If that fails, the client must `downgrade`. */
+/**
+ * Adds claims to a lock that the client holds, and returns its new token. If that fails, the client must call
+ * `downgrade` to take the attempt back.
+ */
 export const upgrade = <Id>(
   store: StoreKey<Id>,
   { claims, stamp, tree }: Change,
@@ -153,7 +164,7 @@ export const upgrade = <Id>(
   const attempt = Effect.flatMap(load(store, tree, [stamp]), ([held]) =>
     held === undefined
       ? Effect.fail(lockErrors.lost(labelOf(tree)))
-      : // The token of a request that still waits would be that of a grant.
+      : // `load` gives a token even to a request that still waits. So check first that the lock is granted.
         Effect.flatMap(held.isGranted, (isGranted) =>
           isGranted
             ? Effect.map(held.upgrade(nodesOf(claims)), () => held.token)
@@ -171,7 +182,10 @@ export const upgrade = <Id>(
   )
 }
 
-/** Reduces a lock. The same commit ends the upgrade that the client has `abandoned`. */
+/**
+ * Reduces a lock to fewer claims. `abandoned` is the id of an upgrade that the client has given up. The same commit
+ * ends that request.
+ */
 export const downgrade = <Id>(
   store: StoreKey<Id>,
   { claims, stamp, tree }: Change,

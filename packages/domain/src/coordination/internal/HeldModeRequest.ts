@@ -46,7 +46,8 @@ export abstract class HeldModeRequest<Id> extends HeldRecord<Id> {
 
   protected deleteRecord(tx: TxView): void {
     const { nonce, queue, recordKey, stamp } = this
-    // No commit writes the record again, so the release needs no read.
+    // The record is still as the request wrote it, because no commit rewrites it. So the release assumes that value
+    // instead of reading it, and the commit checks the assumption.
     if (!this.isLost) assume(tx, recordKey, { value: modeOps.recordValue(queue, nonce), version: versionOf(stamp) })
     modeOps.release(tx, recordKey)
   }
@@ -98,9 +99,12 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
 }
 
 /**
- * A custom mode may need another holder, as pupils need a teacher. So its grant can't follow from the queue, and is a commit.
- * That commit also grants the next requests that fit. Each waiter watches the request before it, and the first waiter
- * watches the holders. So a release wakes at most two waiters.
+ * A request for a lock with custom modes. Its grant is stored by a commit of its own. It can't be derived from the
+ * queue, as that of a semaphore is, because a mode may depend on another holder. Take the rule "pupils may enter while
+ * a teacher is here": the pupils must keep their grant after the teacher has left.
+ *
+ * The granting commit also grants the next requests that fit. Each waiter watches the request before it, and the first
+ * waiter watches the holders. So a release wakes at most two waiters.
  */
 export class HeldCustomMode<Id> extends HeldModeRequest<Id> {
   private readonly grantsFollowers: boolean

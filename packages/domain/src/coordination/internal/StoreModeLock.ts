@@ -69,7 +69,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private readonly queue: modeOps.LockQueue
   private readonly maxWaiters: number
   private readonly nameInReports: () => string
-  /** The stores in which the last request of this process for permits has found others ahead. */
+  /**
+   * The stores in which this process's last request for permits has found other requests ahead of it. See `appendOf`.
+   */
   private readonly shared = new WeakSet<Engine>()
 
   /** The names of the modes must be the same in all processes. Only a semaphore has `permits`, which may differ. */
@@ -158,14 +160,18 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   }
 
   /**
-   * Returns the step that queues a request. A request for permits guesses that the queue is empty, which takes one round
-   * trip. A wrong guess costs one more. So while others use the semaphore, a request just queues, and then looks.
+   * Returns the step that queues a request.
+   *
+   * A request for permits guesses that the queue is empty. If that is right, one round trip both queues and grants it.
+   * A wrong guess costs another round trip. So if the last request has found others ahead, this one does not guess. It
+   * only queues, and reads the queue afterwards.
    */
   private appendOf({ client, engine, nonce, session }: Requester, wanted: modeOps.RequestFields) {
     const { queue } = this
     if (queue.permits === undefined) return (tx: TxView) => modeOps.request(tx, queue, session, nonce, wanted)
     const front = modeOps.frontOf(queue)
-    // For a client, the server has fetched the cell and the range already.
+    // For a client's request, the server has already fetched the session's cell and the front of the queue. A guess
+    // would save nothing.
     const guesses = client === undefined
     return lookingOnce((tx, looks) => {
       if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
@@ -178,8 +184,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, shared, store } = this
     const { client, engine, nonce, session } = requester
     const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
-    // A grant may also grant the requests behind it, by the compatibility functions. For a client of a server, these
-    // functions may only replay that client's answers, which must not decide for others.
+    // A grant may also grant the requests behind it, for which it calls their compatibility functions. A server does
+    // not have the functions of a client, only that client's answers for its own request. These must not decide for
+    // other requests, so a client's grant grants no others.
     if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
     const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
     return new HeldPermits(held, { weight, permits: queue.permits }, onLook)

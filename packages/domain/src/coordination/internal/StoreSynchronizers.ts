@@ -71,7 +71,7 @@ export class StoreLatch<Id> implements Latch<Id> {
   readonly countDown = (by = 1): Effect.Effect<void, StoreError, Id> => {
     const refused = lockErrors.whyInvalidCount(`A step of the latch "${this.name}"`, by)
     const key = Cells.latchKey(this.name)
-    // More steps than the latch has would only make the sum overflow.
+    // Counting down by more than the initial count has no further effect, and could make the counter overflow.
     const steps = Math.min(by, this.initialCount)
     const addSteps = Operation.make(this.store, `latch.${this.name}.countDown`, (tx) => tx.add(key, steps))
     return refused === "" ? Effect.andThen(onlyInStep(), addSteps) : Effect.fail(invalidInput(refused))
@@ -98,8 +98,8 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       requestUnderSession<Passage, Failure, Id>(
         store,
         label,
-        // If the session is lost, the arrival may have counted already. So it fails, and is not repeated in a new
-        // session.
+        // If the session is lost, the arrival may have counted already. So `await` then fails, instead of arriving
+        // again in a new session.
         { restore, patience: "session" },
         (requester) => {
           let passage: Passage | undefined
@@ -158,18 +158,18 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       const passed = Cells.releasePrefix(this.prefix) + stamp
       tx.delete(key)
       tx.set(passed, Cells.toValue({ generation, index }))
-      // If the party dies before it reads this, the cell is deleted.
+      // The party's cleanup action now deletes its release cell, in case the party dies before it has read that cell.
       const cleanup: Remove = { kind: "remove", keys: [passed], nonce: theirs }
       tx.set(Cells.barrierRecordPrefix(sid) + stamp, cleanupValue(cleanup))
     }
     const passage = { generation, index: this.parties - 1 }
-    // A client may ask again, so its passage is stored like those of the others.
+    // A client of a server may lose the response, and ask again. So its passage is stored like those of the others.
     return client === undefined ? passage : append(Cells.releasePrefix(this.prefix), passage)
   }
 
   /**
-   * Waits until this party is released, then deletes its cells. Those of a client stay until it has its response. Returns
-   * `undefined` if they are gone.
+   * Waits until this party is released, then deletes its cells. The cells of a server's client stay, because it may ask
+   * again. It removes them by a later call. Returns `undefined` if the party's arrival is gone without a release.
    */
   private awaitRelease(tx: TxView, { client, session }: Requester, stamp: Key): Passage | undefined {
     const key = Cells.releasePrefix(this.prefix) + stamp
@@ -229,11 +229,12 @@ export class StoreElection<Id> implements Election<Id> {
         const begin = Operation.make(this.store, `election.${this.name}.begin`, (tx) => {
           const value = tx.get(key)
           const before = value && Cells.fromValue<Cells.TermValue>(value)
-          // A client that asks again gets the term that it has begun.
+          // A client of a server may ask again after a lost response. It then gets the term that it has already begun.
           if (before?.record === held.recordKey) return { number: before.number, leader, token: before.token }
           const { firstToken } = held.session
-          // If `firstToken` has changed, the store may have lost terms after the stored one, and counting on could
-          // repeat a number. No term's number is above its token, so the new token is a safe number.
+          // `firstToken` is the offset of this session's fencing tokens (`TokenRules.ts`). It changes in a new epoch,
+          // for example. The store may then have lost terms after the stored one, and counting on could repeat a
+          // number. No term's number is above its token, so the new token is a safe number.
           const number = before?.firstToken === firstToken ? before.number + 1 : held.token
           const term: Term = { number, leader, token: held.token }
           tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey, atMillis: tx.nowMillis() }))
@@ -245,7 +246,9 @@ export class StoreElection<Id> implements Election<Id> {
           return self(term)
         })
       })
-      // A candidate whose session ends in an outage before its term has begun is still a candidate. A client asks again itself.
+      // If an outage ends the session after the lock was granted, but before the term has begun, the work has not
+      // started. The candidate then simply asks again. Not so if it has a timeout, or is a client of a server, which
+      // asks again by itself.
       const standsAgain = () =>
         electedIn?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
       const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)

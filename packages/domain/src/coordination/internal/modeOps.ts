@@ -40,7 +40,7 @@ export interface LockQueue {
   readonly prefix: Key
   readonly modes: Modes
   readonly definition: string
-  /** Only a semaphore has these. Its queue may also have requests with other permits. */
+  /** Set only for a semaphore: its number of permits. Other processes may have queued requests with another number. */
   readonly permits: number | undefined
 }
 
@@ -76,7 +76,10 @@ const demandOf = ({ definition, weight }: Cells.StoredModeRequest): Demand => ({
   permits: Cells.permitsOf(definition)
 })
 
-/** The waiters of a process read the same values, and decoding them would take most of their time. */
+/**
+ * `demandOf` for a stored value. It is cached, because all waiters of a process read the same values, and decoding them
+ * would take most of their time.
+ */
 const storedDemandOf = /* @__PURE__ */ memoize((value: Value): Demand => demandOf(Cells.fromValue(value)))
 
 /** Marks the requests for a semaphore that hold their permits. */
@@ -96,7 +99,10 @@ export const listAll = (tx: TxView): ReadonlyArray<StoredRequest & Pick<NamedSta
   return [...queues.values()].flatMap((queue) => (queue[0]!.kind === "semaphore" ? withGrants(queue) : queue))
 }
 
-/** The range of the first request. A read of more would let simultaneous requests conflict with each other. */
+/**
+ * The range of the first request in the queue. A new request reads only this. If it read the whole queue, simultaneous
+ * requests would conflict with each other.
+ */
 export const frontOf = ({ prefix }: LockQueue): Range => ({ start: prefix, end: prefixEnd(prefix), limit: 1 })
 
 /** The value of a request's record. */
@@ -126,6 +132,7 @@ const append = (
   const index = tx.nextIndex()
   tx.append(Cells.modesRecordPrefix(sid), index, "", recordValue(queue, nonce))
   const { holding, mode, owner, since, weight } = fields
+  // The grant of a semaphore is never stored. It follows from the requests ahead (`withGrants`).
   const granted = isGranted && queue.permits === undefined
   const value = { sid, mode, weight, granted, owner, since, holding, definition: queue.definition }
   tx.append(queue.prefix, index, "", Cells.toValue(value))
@@ -133,8 +140,8 @@ const append = (
 }
 
 /**
- * Queues a request for a semaphore. `isEmpty` says that the commit checks that nobody is ahead. Returns `undefined` if the
- * session has ended.
+ * Queues a request for a semaphore. `isEmpty` says that the caller has found or assumed an empty queue, which the
+ * commit checks. The request is then granted at once. Returns `undefined` if the session has ended.
  */
 export const requestPermits = (
   tx: TxView,
@@ -184,9 +191,12 @@ export const requestIfFree = (
 }
 
 /**
- * Grants a request with a custom mode if it is next. `behind` is the position of the waiting request before it, which the caller then
- * watches, so only the first waiter reads the holders. "wait" means that it is first, but incompatible with the
- * holders. `withFollowers` also grants the next requests that fit.
+ * Grants a request with a custom mode if it is next. With `withFollowers`, also grants the next requests that fit. If
+ * it does not grant the request, it returns:
+ * - `{ behind }`: the request with this key is before it, and still waits. The caller watches that request, so only the
+ *   first waiter reads the holders.
+ * - `"wait"`: it is the first waiter, but is incompatible with the holders.
+ * - `"gone"`: the request no longer exists.
  */
 export const grant = (
   tx: TxView,
@@ -207,7 +217,10 @@ export const grant = (
   return "granted"
 }
 
-/** Adds the function of its mode to a request, as the process that made the request defines it. */
+/**
+ * Adds to a request the compatibility function of its mode. If its process has defined the lock with other modes, we
+ * don't have that function, and the request counts as incompatible.
+ */
 const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
   const { definition, mode } = request
   const modes = queue.permits === undefined ? queue.modes : permitModes(Cells.permitsOf(definition))
@@ -218,15 +231,15 @@ const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: 
 const versionOfAttempt = oncePerAttempt((tx) => tx.version)
 
 /**
- * Grants the requests behind the last holder, as far as they fit. If each needed a commit after that of the one before
- * it, the lock would admit one request in five round trips, however many are compatible.
+ * Grants the waiting requests behind the last holder, as far as they fit. Otherwise each would need a commit of its
+ * own, one after the other. The lock would then admit one request in five round trips, however many are compatible.
  *
- * A read to the end of the queue would conflict with each new request. So it ends before the requests that are newer than
- * the attempt.
+ * A read to the end of the queue would conflict with each new request. So the read stops before the requests that were
+ * queued after this attempt began.
  */
 const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<StoredRequest>): void => {
   const last = holders.at(-1)!
-  // This guesses that the next requests are like the last one. So a lock that is full reads nothing more.
+  // Decide how many requests to read, by guessing that they are like the last holder. So a full lock reads no more.
   const limit = countGrantable(holders, new Array(maxFollowers).fill(withRule(queue, last)))
   const cells = tx.range({
     start: successor(queue.prefix + last.stamp),
@@ -252,8 +265,8 @@ export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): Retur
   )
 
 /**
- * Deletes a record and its position, if they exist. Of a party that a barrier has let through, also deletes its
- * release.
+ * Deletes the record of a request and its position in the queue, if they exist. Barriers use this, too. For a party
+ * that the barrier has let through, it deletes the record and the party's release cell.
  */
 export const release = (tx: TxView, recordKey: Key): void => {
   const record = tx.get(recordKey)

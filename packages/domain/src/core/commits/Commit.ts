@@ -84,7 +84,10 @@ export interface CommitId {
 
 /** An id whose outcome is asked for. */
 export interface AskedId extends CommitId {
-  /** An epoch that the client had seen before it first sent the commit. So no move before that epoch matters. */
+  /**
+   * An epoch that the client had seen before it first sent the commit. If the store was moved before that epoch, the
+   * commit can't have gone to the old place, so that move doesn't matter for its outcome.
+   */
   readonly minEpoch?: number | undefined
 }
 
@@ -226,11 +229,15 @@ export interface CommitRequest {
    * its users would end together with the data that is lost (docs/internals/CONTRACT.md, "Relaxed commits").
    */
   readonly durability?: Durability | undefined
-  /** A server passes the request on for a client, which may have used its id before with other writes. It is not stored. */
+  /**
+   * Set if a server passes the request on for a client. Such a client is not trusted, and may have used the same id
+   * before with other writes. The flag is not stored.
+   */
   readonly isRelayed?: true | undefined
   /**
-   * Only for a store with `hasKeyTurns`, and for one client in a batch. The request is rejected if it sets, deletes or adds to a
-   * key on which another client has the turn. `ends`: the client's own turn also ends, when readers can see this batch.
+   * Only for a store with `hasKeyTurns`. All requests of a batch that have this field must be of one client.
+   * - `obeys`: the request is rejected if it sets, deletes or adds to a key on which another client has the turn.
+   * - `ends`: the same, and the client's own turn ends as soon as readers can see this batch.
    */
   readonly turn?: "obeys" | "ends" | undefined
   /** The slot of the turn that ends. Default 0. */
@@ -297,8 +304,9 @@ export interface Refused {
 }
 
 /**
- * Whether a reply says nothing about an earlier copy of its request. The store may have forgotten that copy, or have
- * moved to a place with smaller limits.
+ * Whether a reply rejects only this transmission of a request. If the request was sent before, that earlier copy may
+ * still have taken effect. The store may have forgotten its outcome, or may since have moved to a place with smaller
+ * limits.
  */
 export const rejectsOnlyThisCopy = ({ _tag }: Reply): boolean => _tag === "TooOld" || _tag === "Refused"
 
@@ -308,7 +316,10 @@ export type Outcome =
   | { readonly _tag: "Rejected" }
   | { readonly _tag: "Forgotten" }
 
-/** The change of one key in a commit. `undefined`: absent. `ChangesRequest.values` may leave out sides. */
+/**
+ * The change of one key in a commit. `undefined`: absent. Depending on `ChangesRequest.values`, a stream may also leave
+ * out `before` or `after`.
+ */
 export interface KeyChange {
   readonly key: Key
   readonly before?: Cell | undefined
@@ -330,8 +341,9 @@ export interface Progress {
   readonly _tag: "Progress"
   readonly version: Version
   /**
-   * Only with `values: "before"`, from a store that limits the bytes of its log: the commits up to this version are in the
-   * oldest quarter of that limit, or forgotten. Such a `Progress` may repeat the version of the commit before it.
+   * Warns that the store is about to forget old commits. The commits up to this version are forgotten already, or are
+   * in the oldest quarter of the store's log. It is set only with `values: "before"`, by a store that limits the bytes
+   * of its log. Such a `Progress` may repeat the version of the commit before it.
    */
   readonly expiring?: Version | undefined
 }

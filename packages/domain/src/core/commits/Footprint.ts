@@ -31,7 +31,10 @@ interface Span {
   readonly end: Key
 }
 
-/** Weft's own cells serve transactions that have nothing else in common, so they never stand for their neighbours. */
+/**
+ * Weft's own cells, such as those of locks, are never widened. Neighbouring cells there belong to transactions that
+ * have nothing to do with each other.
+ */
 const canWiden = (channel: Channel): boolean => channel !== everything && !SystemKeys.isSystemKey(channel)
 
 /** A set of keys and ranges. It may cover more keys than were added, but only of the same collections. */
@@ -79,7 +82,7 @@ export class Footprint {
     }
   }
 
-  /** If the list is too long, widens the collection that has most of it. */
+  /** If the list is too long, widens the collection that has the most keys and ranges in it. */
   private afterAdding(): void {
     if (this.keys.size + this.ranges.length <= maxFootprintKeys) return
     const counts = new Map<Channel, number>()

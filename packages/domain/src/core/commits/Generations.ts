@@ -54,14 +54,20 @@ export const isOfTotal = (key: Key): boolean => {
   return totalPrefixes.some((prefix) => key.startsWith(prefix, afterName))
 }
 
-/** The key with which all cells of one kind begin. Index cells are many, so they have only the id, in 6 bytes. */
+/**
+ * The prefix of a generation's cells of one kind. There are very many index cells (`by`), so their prefix is kept
+ * short: it has only the generation's id, in 6 bytes.
+ */
 export const cellPrefix = (meta: Key, kind: CellKind | "build", { id, name }: Pick<Generation, "id" | "name">): Key =>
   kind === "by" ? meta + encodePart(BigInt(id)) : meta + encodePart(kind) + encodePart(name) + encodePart(id)
 
 /** The key with which the index cells of all generations begin. */
 export const indexCellsPrefix = (meta: Key): Key => meta + String.fromCharCode(typeBytes.bigint)
 
-/** The keys with which those cells of all generations begin that belong to single entries. */
+/**
+ * The prefixes of the cells that are kept per entry, over all generations: index cells, `todo` cells, stale flags,
+ * hints and shares.
+ */
 export const entryCellPrefixes = (meta: Key): ReadonlyArray<Key> => [
   indexCellsPrefix(meta),
   ...(["todo", "stale", "hint", "totalShare"] satisfies Array<CellKind>).map((kind) => meta + encodePart(kind))
@@ -73,8 +79,9 @@ export const ownerValue = (entrySuffix: Key): Value => new Value(withHeader(code
 export const ownerIn = (value: Value): Key => fromBytes(value.bytes.subarray(headerBytes))
 
 /**
- * Takes an index cell apart, whose prefix has the length `at`. `part` is the index key, and `next` its end. The suffix of
- * the entry follows it, or else is in the value.
+ * Takes an index cell apart. `at` is the length of its prefix. In the result, `part` is the index key, and `next` the
+ * offset at which it ends. `entrySuffix` is the entry's key without the prefix of the map. It follows the index key, or
+ * is the cell's value if the entry owns a unique key.
  */
 export const splitIndexCell = ({ key, value }: { readonly key: Key; readonly value: Value }, at: number) => {
   const { next, part } = decodePart(key, at)
@@ -103,7 +110,10 @@ export const flagAsStale = (
 /** The key of the list of generations. The key of each definition begins with it. */
 export const generationsKey = (meta: Key): Key => meta + encodePart("indexes")
 
-/** The keys with which the records and all cells of all generations begin. */
+/**
+ * The prefixes of everything that the indexes of a map store: the list of generations, their definitions and their
+ * cells.
+ */
 export const generationPrefixes = (meta: Key): ReadonlyArray<Key> => [
   generationsKey(meta),
   indexCellsPrefix(meta),
@@ -120,7 +130,11 @@ interface View {
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: readonly []) => void
 }
 
-/** The key of an index cell lacks the name of its index. So this adds the names to the kinds of collections, for `keyInWords`. */
+/**
+ * Prepares the map `kinds` for `keyInWords`, which describes keys to users. `kinds` has the kind of each collection, by
+ * name. The key of an index cell has only the id of its generation. So this adds an entry from each such id to the name
+ * of its index.
+ */
 export const withIndexNames = (tx: View, kinds: ReadonlyMap<string, string>): ReadonlyMap<string, string> => {
   const keys = [...kinds].flatMap(([name, kind]) => (kind === "DMap" ? [generationsKey(encode([name, null]))] : []))
   tx.prefetch(keys, [])

@@ -61,7 +61,8 @@ const noIndex = 2 ** 30 - 1
 
 /**
  * Removes a key from the read set, because its operation will run again. The snapshot may move before that, and a move
- * checks only the read set. The cell in `base` could then be outdated unnoticed, so it is forgotten, too.
+ * checks only the read set. The cell that was read (`entry.base`) could then be outdated without anyone noticing, so it
+ * is forgotten, too.
  */
 const forgetRead = (entry: JournalEntry): void => {
   entry.read = false
@@ -80,8 +81,8 @@ export class Journal {
    */
   private takes: Array<Take> | undefined = undefined
   /**
-   * Weft may add writes of its own after the body, such as removals of expired entries. This then has the writes of the
-   * body alone, from which `TakenItems.ts` tells what the caller has taken (`fixTakenItems`).
+   * Weft may add writes of its own after the body, such as removals of expired entries. Before it does, `fixTakenItems`
+   * copies the body's writes to this field. From these, `TakenItems.ts` finds out which items the caller has taken.
    */
   declare writesOfBody: ReadonlyArray<Pick<JournalEntry, "delta" | "key" | "kind" | "value">> | undefined
   /** Number of entries to be written. */
@@ -130,7 +131,7 @@ export class Journal {
 
   // Reads ------------------------------------------------------------------------------------------------------------
 
-  /** Records that the transaction has read `base` at a key. */
+  /** Records that the transaction has read a key. `base` is the cell that it has found there. */
   addRead(key: Key, base: Cell | undefined): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     entry.base = base
@@ -151,7 +152,10 @@ export class Journal {
     this.undo?.push(undoRange, undefined, 0, undefined, 0)
   }
 
-  /** Removes from the read set all but the first `entries` and `ranges`. Only at the start of an operation. */
+  /**
+   * Keeps only the first `entries` keys and the first `ranges` ranges in the read set. Call it only at the start of an
+   * operation.
+   */
   forgetReadsAfter(entries: number, ranges: number): void {
     for (const entry of this.entries.slice(entries)) forgetRead(entry)
     this.ranges = ranges === 0 ? undefined : this.ranges?.slice(0, ranges)
@@ -189,6 +193,8 @@ export class Journal {
 
   // Writes -----------------------------------------------------------------------------------------------------------
 
+  // For a `set` or a `delete`, `delta` is not an amount but a flag: 1 if the key is *uncounted*, which means that the
+  // store must still count it (see `setCounted`).
   private write(entry: JournalEntry, kind: WriteKind, value: Value | undefined, delta: number): void {
     this.undo?.push(undoWrite, entry, entry.kind, entry.value, entry.delta)
     if (entry.kind === WriteKind.none) {
@@ -449,8 +455,8 @@ export class Journal {
   }
 
   /**
-   * Returns a range without its first part, if that part is known to be empty. A transaction that takes many items from
-   * a queue would otherwise pass all items that it has deleted, for each further take.
+   * Returns a range without its first part, if that part is known to be empty. Otherwise, a transaction that takes many
+   * items from a queue would have to skip all the items that it has already deleted, again for each take.
    */
   skipEmptyRange(range: Range): Range {
     return this.order === undefined ? range : this.order.skipEmptyRange(range)
@@ -495,8 +501,9 @@ export class Journal {
   }
 
   /**
-   * Returns channels that together have the read set, and perhaps reads that were undone. In a busy store an attempt asks
-   * after each of its round trips, so only the first call looks at all reads.
+   * Returns channels that together cover the read set, and perhaps reads that were undone. In a busy store, an attempt
+   * calls this after each of its round trips. So only the first call goes through all reads. From then on, each new
+   * read adds its channel.
    */
   readChannels(): ReadonlySet<Channel> {
     return (this.channels ??= channelsOfReads({

@@ -154,6 +154,7 @@ const sizeOf = (limits: Limits, write: Write): number | Refused => {
         return invalid(`The length of a count must be a whole number, not ${write.length}`, write.key)
       if (!Number.isSafeInteger(write.delta))
         return invalid(`${write.delta} cannot be added to a counter, because it is not a safe integer`, write.key)
+      // 11 bytes is the size of a counter's value.
       return sizeOfCell(limits, write.key, write.key.length, 11)
     case "Delete":
       return sizeOfCell(limits, write.key, write.key.length, 0)

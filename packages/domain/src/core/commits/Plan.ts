@@ -19,8 +19,9 @@ interface State {
 /** What the writes of one request have found so far. The reply will tell of the sums and of what was taken. */
 export class Results {
   /**
-   * The cells in the request's deleted ranges, so that they need not be read again by their keys. A file would cache
-   * each of them, and the drop of a large index would fill that cache with deleted keys.
+   * The stored cells in the request's deleted ranges. `Apply.ts` needs them as the old cells of the changes. If it read
+   * them again by their keys, a file store would cache each of them, and the drop of a large index would fill that
+   * cache with deleted keys.
    */
   deleted: Map<Key, Cell> | undefined = undefined
   sums: Array<number> | undefined = undefined

@@ -51,9 +51,9 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   const cells: Array<{ readonly key: Key; readonly value: Value }> = []
   const counts: Array<{ readonly key: Key; readonly delta: number }> = []
   for (const { delta, key, kind, value } of journal.writesOfBody ?? journal.entries) {
-    // A total of a map has counters, and for each entry a *share*: what the entry has added to them. Both must change
-    // together, but a large take is requeued in parts. So the requeue leaves totals alone, and leaves the entry pending
-    // for their next reader.
+    // A total of a map has counters, and for each entry a *share*: a cell with what the entry has added to them. Both
+    // must change in one commit, but a large take is requeued in several. So the requeue leaves totals alone. Instead
+    // it marks the entry as pending, and the next reader of the total counts it again.
     if (kind === WriteKind.none || isOfTotal(key)) continue
     if (kind === WriteKind.add) counts.push({ key, delta })
     else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
@@ -62,7 +62,10 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   return cells.length === 0 ? undefined : { cells, counts, version }
 }
 
-/** Makes `itemsTakenBy` ignore all later writes. They are not undone, and they keep no item from being requeued. */
+/**
+ * Freezes the list of writes that `itemsTakenBy` looks at. Later writes are Weft's own. A requeue does not undo them,
+ * and they don't prevent a requeue as another write of the body would.
+ */
 export const fixTakenItems = ({ journal }: ReadState): void => {
   journal.writesOfBody ??= journal.entries
     .filter(({ kind }) => kind !== WriteKind.none)
@@ -74,7 +77,8 @@ export const fixTakenItems = ({ journal }: ReadState): void => {
  * Items come last, so none comes back before its index cells. The counters are corrected in the last part.
  */
 export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<TakenItems> => {
-  // A key counts 8 times as an estimate: the commit has it in reads and writes, and also has the keys of counters.
+  // This is an estimate. Each key counts 8 times, because the commit has it in its reads and its writes, and also has
+  // the keys of counters.
   const sizeOf = ({ key, value }: TakenItems["cells"][number]): number => value.size + 8 * key.length
   if (taken.cells.reduce((sum, cell) => sum + sizeOf(cell), 0) <= maxBytes) return [taken]
   const parts: Array<Array<TakenItems["cells"][number]>> = []
@@ -127,7 +131,10 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
   }
 }
 
-/** In a part of a large take, index cells come back before their items. They are stale until then, or if those never do. */
+/**
+ * When a large take is requeued in parts, index cells come back before their entries. Until its entry is back, which
+ * may never happen, such a cell is stale. So this sets the stale flag of each entry that is not in the same part.
+ */
 const markCellsWithoutItems = (tx: View, cells: TakenItems["cells"]): void => {
   const keys = new Set(cells.map(({ key }) => key))
   for (const cell of cells) {

@@ -5,7 +5,10 @@
 import type { Key } from "../keys/Key.ts"
 import type { CommitRequest } from "./Commit.ts"
 
-/** A turn ends by itself after this time, in milliseconds. So a holder that dies or hangs delays the others no longer. */
+/**
+ * A turn ends by itself after this time, in milliseconds. So a holder that dies or hangs delays the others for at most
+ * this long.
+ */
 export const turnLeaseMillis = 1_000
 
 /** A read waits at most so long for its turn, in milliseconds. It is then answered without one. */
@@ -52,8 +55,9 @@ interface Link<A> {
 }
 
 /**
- * A client gets its turn when no client before it has or wants one of its keys. It gets all at once, so none can deadlock.
- * A client costs a few steps for each of its keys, however many others wait.
+ * The queue of the clients that hold or wait for turns. A client gets its turn when no client before it has or wants
+ * one of its keys. It gets all its keys at once, so there can be no deadlock. Joining and leaving cost a few steps for
+ * each of the client's keys, however many others wait.
  */
 export class TurnQueue<A> {
   private readonly tickets = new Map<string, Ticket<A>>()

@@ -37,7 +37,10 @@ export const leavesPresent = (request: CommitRequest, version: Version, key: Key
   return false
 }
 
-/** A later request may read each key that a request writes. So a longer list of writes gets an index. */
+/**
+ * `leavesPresent` searches up to this many writes one by one. A longer list gets an index, because a later request of
+ * the batch may ask about each of its keys, which would take quadratic time.
+ */
 const maxScannedWrites = 32
 
 interface WriteIndex {

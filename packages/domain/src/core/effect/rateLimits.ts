@@ -5,6 +5,8 @@
  * Times are in milliseconds. Each state says until when it matters. After that the limit is as if it had never been
  * used. The caller loads and stores the state in a transaction, and sees to it that `now` is never before the time at
  * which the state was written.
+ *
+ * A limit hands out *tokens*, and one token comes back every `refillMillis`.
  */
 
 /** The state to store, and the time until which it matters. */
@@ -30,11 +32,17 @@ export interface Window {
 export interface WindowRequest {
   readonly tokens: number
   readonly refillMillis: number
-  /** Without a limit, every token extends the window. */
+  /**
+   * The tokens that a window has. `undefined` if the caller waits instead of being refused: every token then extends
+   * the window by `refillMillis`.
+   */
   readonly limit: number | undefined
 }
 
-/** A window that outlasts a new one by more than this was opened under an earlier limit. In milliseconds. */
+/**
+ * If a stored window ends more than this many milliseconds later than a new window would, it was opened under other
+ * settings of the limit. It then no longer counts.
+ */
 const maxExcessMillis = 60_000
 
 /** Whether a window still counts. Its tokens matter only without a limit. */
@@ -109,9 +117,12 @@ export const takeFromBucket = (
 // Limits learned from a server -----------------------------------------------------------------------------------------
 
 /**
- * After a 429, everybody waits (`cooldown`). Then requests are counted until the next 429 (`learning`). From then on
- * that number is the limit (`learned`). Another 429 starts again. `epoch` is Effect's word, and unrelated to the epoch
- * of a store: it counts the phases, so that a 429 for a request of an earlier phase is ignored.
+ * A limit that is learned from a server's responses with the HTTP status 429 (Too Many Requests). After a 429, all
+ * callers wait (`cooldown`). Then requests are counted until the next 429 (`learning`). From then on that number is the
+ * limit (`learned`). Another 429 starts again.
+ *
+ * `epoch` is Effect's word, and unrelated to the epoch of a store. It counts the phases, so that a 429 for a request of
+ * an earlier phase is ignored.
  */
 export type LearnedLimit =
   | { readonly phase: "cooldown"; readonly epoch: number; readonly endMillis: number }

@@ -2,9 +2,9 @@
  * The stored state of a request to an entity of an Effect cluster, and how messages and replies change it. Pure.
  * Envelopes and replies are JSON strings, since nothing here looks into them.
  *
- * A request is open until it has its exit, which is the final reply. Its entity gets it together with the last
- * acknowledgement of its stream and its interrupts. While a chunk of the stream is not acknowledged, the entity has
- * nothing to do.
+ * A request is finished when it has its *exit*, the final reply. Before that, its entity may reply with a stream of
+ * *chunks*. The caller acknowledges each chunk, and until it has, the entity has nothing to do. When a request is
+ * delivered to its entity, the last acknowledgement and the caller's interrupts are delivered with it.
  */
 /** A message or a reply, with its id. */
 export interface Json {
@@ -19,7 +19,7 @@ export interface StoredRequest {
   readonly json: string
   /** Identifies the request among all. A second request with the same key gets the replies of the first. */
   readonly primaryKey: string | null
-  /** Not handed out earlier, in milliseconds since 1970. */
+  /** The request is not delivered before this time, in milliseconds since 1970. */
   readonly deliverAtMillis: number | null
   /** How many chunks its stream has, and how many of them are acknowledged. */
   readonly chunks: number
@@ -71,7 +71,10 @@ export const messagesOf = (id: string, request: StoredRequest): ReadonlyArray<Js
 
 export const withExit = (request: StoredRequest, exit: Json): StoredRequest => ({ ...request, exit })
 
-/** The entity sends a chunk after it got the acknowledgement of the one before. */
+/**
+ * Records chunk `number`. The entity sends a chunk only after it has got the acknowledgement of the one before, so that
+ * acknowledgement is dropped.
+ */
 export const withChunk = (request: StoredRequest, number: number): StoredRequest => ({
   ...request,
   chunks: number + 1,

@@ -1,6 +1,7 @@
 /**
- * Divides the keys of a store into channels, so that a process can ask for the changes that concern it. The channels of a
- * key follow from its bytes. So a store needs no list of who wants what, and an interest ends with its subscription.
+ * Divides the keys of a store into channels, so that a process can ask for the changes that concern it. The channels of
+ * a key follow from its bytes alone. So a store needs no list of which process wants which keys, and has nothing to
+ * clean up when a process unsubscribes.
  *
  * | channel | has | example |
  * |---|---|---|
@@ -9,7 +10,8 @@
  * | up to the end of the next string, if that names a part | a part of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
  * | the last part of a wake key (`WakeKeys.ts`) | the keys that end with it | the cells of one idle worker |
  *
- * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. Users' keys follow `true`.
+ * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. The keys of users'
+ * entries follow `true`, so they never make a channel of their own.
  *
  * The Lua scripts of Redis have a copy of `channelsOf`. The laws of changes compare them.
  */
@@ -67,8 +69,9 @@ export const isFollowed = ({ end, start, suffix }: FollowedRange, key: Key): boo
   start <= key && key < end && (suffix === undefined || key.endsWith(suffix))
 
 /**
- * Widens keys and ranges to whole channels, in a fixed order. The next wait of a transaction mostly has other keys but the
- * same channels, so it needs no new stream. Returns `undefined` if only `everything` has them all.
+ * Widens keys and ranges to whole channels, in a fixed order. When a transaction waits again, it has usually read other
+ * keys, but in the same channels. So it can keep the same change stream. Returns `undefined` if only `everything`
+ * covers them all.
  */
 export const widen = (
   keys: ReadonlyArray<Key>,

@@ -30,8 +30,8 @@ export class Stamp {
   /** 0 to 65,535. Several keys may share it. */
   readonly index: number
   /**
-   * Only in the position of a topic's message: a number made of its time and of chance. It tells the message from one with
-   * the same stamp in another store. A stamp in a key leaves it out.
+   * Set only in the position of a topic's message. It is made of the message's time and some random bits, and tells it
+   * apart from a message with the same stamp in another store. When a stamp is encoded in a key, the tag is left out.
    */
   declare readonly tag?: number
 

@@ -122,7 +122,7 @@ const encodeNumber = (n: number): Key => {
     high = ~high
     low = ~low
   } else high ^= 0x80000000
-  // One call makes one string, instead of four.
+  // A single call of `chr` makes the whole string. Joining the results of `bytesOf32` would make several.
   // oxfmt-ignore
   return chr(
     numberTag,

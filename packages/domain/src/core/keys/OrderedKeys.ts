@@ -5,7 +5,8 @@
  * Invariants: No block is empty. Keys rise within a block and from block to block. `keys[i]` belongs to `values[i]`.
  *
  * Cost: O(log n) for a search. An insertion or removal moves at most one block. Both take 0.1 µs at 10 keys, 0.5 µs at
- * 10,000 and 1 µs at 100,000, in random order. Here a tree is three times as slow, and one flat array a hundred times.
+ * 10,000 and 1 µs at 100,000, in random order. A balanced tree was three times as slow, and one flat array a hundred
+ * times.
  */
 import type { Key } from "./Key.ts"
 

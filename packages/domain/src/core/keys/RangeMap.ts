@@ -15,7 +15,7 @@ interface Node<A> {
   height: number
   /** The highest end of this node and all below it. */
   maxEnd: Key
-  /** The same without the right side. So a look-up passes the node and its left side by one comparison. */
+  /** The highest end of this node and its left subtree. With it, a look-up can skip both by one comparison. */
   maxEndLeft: Key
 }
 
@@ -27,6 +27,7 @@ const heightOf = (tree: Tree<unknown>): number => tree?.height ?? 0
 
 const higherEnd = (end: Key, tree: Tree<unknown>): Key => (tree !== undefined && tree.maxEnd > end ? tree.maxEnd : end)
 
+/** Makes `left` and `right` the children of `node`, and recomputes the fields that depend on them. */
 const link = <A>(left: Tree<A>, node: Node<A>, right: Tree<A>): Node<A> => {
   node.left = left
   node.right = right
@@ -86,8 +87,8 @@ const overlapping = <A>(tree: Tree<A>, start: Key, end: Key, found: Array<Set<A>
 export class RangeMap<A> {
   private root: Tree<A> = undefined
   /**
-   * No range has a key of [gapStart, gapEnd). The last look-up that found nothing has shown that. Writes come in runs of
-   * close keys, so most look-ups end here.
+   * A *gap*, [gapStart, gapEnd), that no range overlaps. It is remembered from the last look-up that found nothing.
+   * Consecutive writes usually have keys that are close together, so most look-ups need only this test.
    */
   private gapStart: Key = ""
   private gapEnd: Key | undefined = undefined

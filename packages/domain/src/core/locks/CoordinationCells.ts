@@ -48,8 +48,12 @@ export interface StoredModeRequest {
   readonly owner: string
   /** When the request was made, by the clock of its process. Only people look at it. */
   readonly since?: number | undefined
+  /** The stamps of the requests for this lock that the caller held when it made this one. */
   readonly holding: ReadonlyArray<Key>
-  /** Must be the same for all requests in the queue, except for a semaphore. */
+  /**
+   * How the process has defined the lock: the names of its modes, or the permits of a semaphore. It must be the same
+   * for all requests in the queue, except for a semaphore.
+   */
   readonly definition: string
 }
 
@@ -68,7 +72,9 @@ export const barrierRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + en
 export interface ArrivalValue {
   readonly sid: string
   readonly parties: number
-  /** The nonce of the arrival's cleanup action. */
+  /**
+   * The nonce of the arrival's cleanup action: a name by which its process finds the arrival before it knows the stamp.
+   */
   readonly nonce: string
 }
 

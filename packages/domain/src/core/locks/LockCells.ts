@@ -47,7 +47,7 @@ interface TicketPlace {
 
 /**
  * Caches the results of `placeOf`, by mode and node. A lock needs each result three times, and most locks have the same
- * ancestors as the last ones.
+ * ancestors as the locks just before them.
  */
 const recentPlaces = modes.map(() => new Map<Key, TicketPlace>())
 const maxRecentPlaces = 128
@@ -88,7 +88,7 @@ export const ticketOf = (key: Key, tree: Key): { readonly node: Key; readonly mo
 
 let lastSession: { readonly sid: string; readonly prefix: Key } | undefined
 
-/** Key of a record without its stamp. A process mostly asks for that of its own session. */
+/** Key of a record without its stamp. The last result is cached, because a process mostly asks for its own session. */
 export const recordPrefix = (sid: string): Key => {
   if (lastSession?.sid !== sid) lastSession = { sid, prefix: cleanupPrefix(sid) + encodePart("lock") }
   return lastSession.prefix

@@ -33,7 +33,7 @@ export const modeNames = ["IS", "IX", "S", "SIX", "X"] as const
 export const claimOf = (mode: string): "read" | "write" | undefined =>
   mode === "X" ? "write" : mode === "S" || mode === "SIX" ? "read" : undefined
 
-/** The modes that conflict with each mode. A check reads one range for each of them. */
+/** The modes that conflict with each mode. */
 export const conflictingModes: ReadonlyArray<ReadonlyArray<Mode>> = [
   [X],
   [S, SIX, X],

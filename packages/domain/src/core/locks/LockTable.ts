@@ -90,6 +90,7 @@ export class LockTable {
   /** As `request`, but returns `undefined` instead of waiting. */
   requestIfFree(nodes: ReadonlyArray<CachedNodeMode>, owner: unknown): Request | undefined {
     for (const nodeMode of nodes) {
+      // `nodeMode` caches the entry of its node. That entry is valid only if it is still in this table's current map.
       const entry = nodeMode.entry?.map === this.nodes ? nodeMode.entry : this.nodes.get(nodeMode.node)
       if (entry !== undefined && countConflicting(entry, nodeMode.mode) > 0) return undefined
     }
@@ -117,6 +118,7 @@ export class LockTable {
     if (request.waitsFor !== undefined) this.stopWaiting(request)
     if (upgrade !== undefined) this.cancelUpgrade(request)
     this.removeTickets(request.first)
+    // The upgrade's caller still waits for its callback. Call it, so that the caller wakes and finds the request ended.
     if (upgrade !== undefined) granted?.()
   }
 
@@ -137,6 +139,8 @@ export class LockTable {
       options.granted()
       return undefined
     }
+    // The *reservation* is a request for the stronger modes, at the end of the queue. It keeps later requests out while
+    // the upgrade waits.
     const reservation = this.appendRequest(changed, request.owner, [request, ...(options.holding ?? noRequests)])
     request.upgrade = { changed, reservation }
     request.state = "upgrading"

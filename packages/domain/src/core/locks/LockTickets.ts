@@ -10,8 +10,9 @@ import { typeId } from "../typeId.ts"
 /**
  * A request's ticket at one node.
  *
- * `Ticket` and `Request` are classes, and link their tickets without arrays, for the garbage collector. If some objects
- * of a literal live long, V8 allocates all later ones in its old generation. That halved the speed of locks.
+ * `Ticket` and `Request` are classes instead of object literals, and tickets are linked without arrays. Both help the
+ * garbage collector. If some objects made by a literal live long, V8 allocates all later ones in its old generation,
+ * which halves the speed of locks.
  */
 export class Ticket {
   readonly entry: NodeEntry

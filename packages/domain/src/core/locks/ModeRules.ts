@@ -66,8 +66,8 @@ export const tally = (holders: Iterable<{ readonly mode: string; readonly weight
 }
 
 /**
- * Returns how many of the `next` requests can be granted one after the other. It stops at a function that throws, so
- * that only its own request fails.
+ * Returns how many of the `next` requests can be granted one after the other. If the compatibility function of a
+ * request throws, the count stops there. The error then reaches only that request, when it tries its own grant.
  */
 export const countGrantable = (
   holders: ReadonlyArray<Omit<Candidate, "compatible">>,
@@ -88,8 +88,9 @@ export const countGrantable = (
  * - `"deadlock"`: several callers hold parts of the lock and wait for each other. Only the youngest of their requests
  *   fails.
  *
- * The check assumes that every holder that doesn't wait here will release, and repeats until nothing changes (Holt
- * 1972, "Some deadlock properties of computer systems"). A function that throws counts as false.
+ * The check simulates the best case. It removes every holder whose caller doesn't wait for this lock, because that
+ * caller will release some day. Then it grants what it can, and repeats until nothing changes (Holt 1972, "Some
+ * deadlock properties of computer systems"). A compatibility function that throws counts as false.
  *
  * Takes O(requests x rounds), and only for nested requests that wait.
  */
@@ -136,5 +137,5 @@ const isCompatible = ({ compatible, weight }: Candidate, holds: Holds): boolean 
   }
 }
 
-/** Returns the name of a definition, to detect processes that define a lock differently. */
+/** Returns the sorted names of the modes. Requests store this, to detect processes that define a lock differently. */
 export const definitionOf = (modes: Modes): string => Object.keys(modes).toSorted().join(" ")

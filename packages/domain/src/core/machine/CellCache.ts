@@ -10,7 +10,9 @@ import type { Key } from "../keys/Key.ts"
 /** Estimated memory of an entry besides its key and value, in bytes. */
 const entryBytes = 200
 
-/** `evict` copies at most so many cells for each of its keys. */
+/**
+ * `evict` copies the young map only if that has at most this many cells for each evicted key, which bounds the cost.
+ */
 const maxCopiedPerKey = 32
 
 const bytesOf = (key: Key, cell: Cell | undefined): number => entryBytes + key.length + (cell?.value.memoryBytes ?? 0)
@@ -83,8 +85,9 @@ export class CellCache<C extends Cell = Cell> {
   evict(keys: ReadonlyArray<Key>): void {
     const { young } = this
     for (const key of keys) this.take(key)
-    // V8 links each outgrown table of a map to the next. Once one is in the old generation, all later ones get there, with
-    // their evicted cells. A copy ends that chain.
+    // When a `Map` is resized, V8 links its old hash table to the new one. Once one of these tables is in the old
+    // generation of V8's heap, the link keeps all later ones alive until a full collection, with the evicted cells in
+    // them. Copying the map ends that chain.
     if (young.size <= maxCopiedPerKey * keys.length) this.young = new Map(young)
   }
 

@@ -17,7 +17,10 @@ import type { Version } from "../commits/Version.ts"
 export const cellOf = (value: Value | undefined, version: Version): Cell | undefined =>
   value === undefined ? undefined : { value, version }
 
-/** The value of a key, and the version that set it. A store has millions, so a slot makes its `cell` only when it is read. */
+/**
+ * The value of a key, and the version that set it. A store has millions of slots, so to save memory, a slot makes its
+ * `cell` object only when it is read.
+ */
 export class Slot {
   declare readonly key: Key
   /** `undefined`: absent since `changed`. */
@@ -38,7 +41,7 @@ export class Slot {
   }
 }
 
-/** Slots of absent keys kept in addition to a quarter of the present ones. */
+/** The map keeps up to this many slots of absent keys, plus a quarter of the number of present keys. */
 const minSlotsToRemove = 1024
 
 const noEntries: ReadonlyArray<Entry> = []

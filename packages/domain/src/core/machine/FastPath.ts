@@ -79,6 +79,7 @@ export const commit = (
   if (id !== undefined) {
     const client = machine.outcomes.client(id.client)
     if (client !== undefined) {
+      // The mark encodes what is known of this id: committed, rejected or nothing (`ClientState` in `Outcomes.ts`).
       const mark = client.mark(id.sequence)
       if (mark > 0) return { _tag: "Committed", version: mark - 1 }
       if (mark < 0 && mark !== forgotten) return { _tag: "Conflict", keys: [], ranges: [], version: machine.version }
@@ -251,7 +252,7 @@ const committedWithoutChange = (machine: Machine, { id, resolvedBelow }: CommitR
 
 const keyOf = (write: Write, version: Version.Version): Key => {
   if (write._tag === "Append") return Writes.appendKey(write, version)
-  // Requests that delete a range or take don't get here.
+  // `isSimple` excludes takes and deleted ranges. Their cases are here only to satisfy the compiler.
   if (write._tag === "Take") return write.from
   return write._tag === "DeleteRange" ? write.start : write.key
 }

@@ -93,7 +93,14 @@ export class Machine implements Apply.View {
     return this.cells.range(range)
   }
 
-  /** Cost: the commits since then, or the entries of the range and the deletions since then, whichever is less. */
+  /**
+   * Whether a commit after `since` has changed a key in [start, end). `undefined` if some of these commits are
+   * forgotten.
+   *
+   * It either searches the commits since then, or the cells of the range and the deletions since then, whichever is
+   * less. It doesn't know the number of cells beforehand, so it gives up on them after as many cells as there are
+   * commits.
+   */
   changed(start: Key, end: Key, since: Version.Version): boolean | undefined {
     const { recent } = this
     if (!recent.remembers(since)) return undefined
@@ -269,8 +276,9 @@ const none: ReadonlyArray<never> = []
 
 /**
  * Makes a request that settles the outcome of an id without writing: if the id is unknown, it is rejected from then on.
- * `base` is that of the original request, or `Version.none` if that is not known. Without a base, a store that has
- * forgotten clients can't tell whether it has seen the id of an unknown client, and answers `TooOld`.
+ * `base` is that of the original request, or `Version.none` if that is not known. The store needs it if it has
+ * forgotten some clients, and does not know this one. Without a base it can't rule out that it has seen the id before,
+ * and answers `TooOld`.
  */
 export const sealRequest = (id: Commit.CommitId, base: Version.Version): Commit.CommitRequest => ({
   id,

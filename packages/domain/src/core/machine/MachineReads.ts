@@ -41,7 +41,7 @@ export interface Feed {
 
 /** The commits that a store remembers. */
 export interface Log extends Pick<Machine, "record" | "remembers" | "version"> {
-  /** As in `Progress`. */
+  /** The newest commit that the log will soon forget (`Progress.expiring`). */
   readonly expiring?: Version.Version | undefined
   /** Whether `record` has only the keys of a commit. */
   readonly lacksValues?: (version: Version.Version) => boolean
@@ -72,8 +72,8 @@ export const withProgress = (
 
 /**
  * Returns the next part of a change stream, from a limited number of commits. Adds a `Progress` if the last commit
- * did not match. Returns a `Gap` if commits after `from` are no longer kept. `started`: whether the stream has already
- * reached the kept commits.
+ * did not match. Returns a `Gap` if commits after `from` are no longer kept. `started` only decides the reason of that
+ * gap: `overrun` for a stream that was running and has fallen behind, `trimmed` for one that is just beginning.
  */
 export const feed = (machine: Log, request: ChangesRequest, from: Version.Version, started = true): Feed => {
   const to = machine.version

@@ -39,10 +39,13 @@ const minWindow = 16
 
 class Client implements ClientView {
   readonly name: string
-  /** Whether the store may have known this client before. Only until the first outcome is recorded. */
+  /**
+   * Whether the store may have known this client before, and have forgotten it. Cleared when its first outcome is
+   * recorded.
+   */
   private mayBeBack: boolean
   sequenceWatermark = 0
-  /** At sequence & mask: a mark as in `ClientState`. */
+  /** A ring buffer with the mark of each sequence (see `ClientState`), at the index `sequence` modulo its length. */
   private marks = new Float64Array(minWindow)
   /** One above the highest recorded sequence. */
   private nextSequence = 0
@@ -146,7 +149,9 @@ export class Outcomes {
   /** Lowest base accepted from an unknown client. `none` until the first client is forgotten. */
   versionWatermark: Version
 
-  /** `since`: the version from which on outcomes will be recorded, if there were commits before. */
+  /**
+   * `since` is for a store that has had commits before, whose outcomes this object lacks. It is that store's version.
+   */
   constructor(limits: { readonly outcomesPerClient: number; readonly clients: number }, since: Version = 0) {
     this.versionWatermark = since
     this.window = limits.outcomesPerClient
@@ -185,8 +190,8 @@ export class Outcomes {
 
   /**
    * Forgets the least recently used clients beyond the limit. Call it at the end of a batch, with the store's version.
-   * If a client's last request changed nothing, its watermark is above that version. Forgetting it would lock out all
-   * new clients, so it stays until the next commit.
+   * A client whose last request has changed nothing may have a watermark above that version. Forgetting it would raise
+   * the store's watermark above the store's version, and no new client could commit. So it stays until the next commit.
    */
   trim(version: Version): void {
     while (this.clients.size > this.maxClients && this.oldest!.versionWatermark <= version) {

@@ -30,7 +30,7 @@ export const changeWidth = 4
 /** Estimated memory of a key in `Changes` besides its characters, in bytes. */
 const listedKeyBytes = 64
 
-/** Most changed keys that a list has. */
+/** Most keys that `changedKeys` lists. */
 const maxChangedKeys = 10_000
 
 export class RecentCommits {
@@ -39,8 +39,9 @@ export class RecentCommits {
   private readonly maxBytes: number
   /** Bytes of the kept commits. */
   bytes = 0
-  /** Bytes of all commits so far, and for each kept commit those up to and including it. */
+  /** Bytes of all commits so far, including forgotten ones. */
   private totalBytes = 0
+  /** For each kept commit, what `totalBytes` was right after it. */
   private totals: Array<number> = []
   private readonly maxSize: number
   private size = minSize
@@ -62,8 +63,9 @@ export class RecentCommits {
   private after: Array<Value | undefined> = []
   private severalChanges: Array<Changes | undefined> = []
   /**
-   * The keys that the kept commits have deleted, in order, and perhaps some older ones. A check of a range can find all
-   * other changes in the range's current cells, but not these.
+   * The keys that the kept commits have deleted, in order, and perhaps some older ones. `Machine.changed` needs them to
+   * check a range. The versions of the range's present cells show all other changes, but a deleted cell leaves no
+   * trace.
    */
   private deletedKeys: Array<Key> = []
   private deletedAt: Array<Version> = []
@@ -125,7 +127,9 @@ export class RecentCommits {
     }
   }
 
-  /** Like `push`, for a commit of which only the keys matter. `deleted` ignores it. */
+  /**
+   * Like `push`, but keeps only the keys of a commit. The method `deleted` does not see the deletions of such a commit.
+   */
   pushKeys(id: CommitId, atMillis: number, changes: ReadonlyArray<KeyChange>): void {
     if (changes.length === 1) {
       const { key } = changes[0]!

@@ -19,7 +19,10 @@ export interface OpenSnapshot {
   readonly version: Version
   /** Whether the snapshot may still read a key. Default: yes. */
   readonly mayRead?: ((key: Key) => boolean) | undefined
-  /** What the snapshot is reading. The log keeps other keys only in case it reads them later. Default: all keys. */
+  /**
+   * The ranges that the snapshot is reading now. Default: all keys. The log also keeps cells outside them, in case the
+   * snapshot reads them later, but gives those up first when it is full.
+   */
   readonly ranges?: ReadonlyArray<Range> | undefined
 }
 
@@ -35,7 +38,10 @@ interface Chain {
   replaced: Array<Replaced>
 }
 
-/** A part of a range, as it was. If entries are missing, read `rest` in the present, and undo that. */
+/**
+ * The entries that a part of a range had at an earlier version. If more entries are wanted, the caller reads the range
+ * `rest` from the present store, and passes the result to `UndoLog.range` again.
+ */
 export interface UndoneRange {
   readonly entries: ReadonlyArray<Entry>
   readonly rest: Range | undefined
@@ -47,7 +53,10 @@ const cellBytes = 400
 /** `sweep` drops the cells that only closed snapshots could see. A log of fewer bytes is not worth that search. */
 const minSweptBytes = 1024 * 1024
 
-/** If newer keys have used up the limit of a range, the next read asks for up to so many more than are missing. */
+/**
+ * Keys that are newer than the snapshot count towards the limit of a read, but are then dropped. To make up for that,
+ * the next read asks for more entries than are missing. This is the most that it adds.
+ */
 const maxExtraEntries = 1024
 
 const bytesOf = (key: Key, { value }: Cell): number => cellBytes + key.length + value.size
@@ -146,9 +155,11 @@ export class UndoLog<S extends OpenSnapshot> {
   /**
    * Keeps the log near `maxBytes`. Call this after `add`. Amortized cost: O(1) for each added cell.
    *
-   * If the snapshots need more for their `ranges`, calls `evict` with the oldest ones that need any cell. It must close them.
-   * If the log is still too large, calls `evict` with the largest collections that are kept only in case. The snapshot must
-   * then stop seeing that range.
+   * First it drops the cells that no snapshot can see. If the log is still too large, it calls `evict`, in two ways:
+   * - `evict(snapshot)`, oldest first, if the cells within the snapshots' `ranges` alone exceed the limit. The caller
+   *   must close that snapshot.
+   * - `evict(snapshot, unread)` for the largest collections outside a snapshot's `ranges`. The caller must make
+   *   `mayRead` of that snapshot return `false` for the range `unread`.
    */
   trim(evict: (snapshot: S, unread?: Range) => void): void {
     if (this.bytes <= this.sweepAtBytes) return
@@ -157,7 +168,11 @@ export class UndoLog<S extends OpenSnapshot> {
     if (this.bytes > this.maxBytes) this.evictUnread(evict)
   }
 
-  /** Many snapshots may need the same cells. A cell is freed with the newest of them, so one pass tells how many must end. */
+  /**
+   * Evicts the oldest snapshots, until the cells that the others need fit. Many snapshots may need the same cell, which
+   * is freed only when the newest of them ends. So each cell is counted for that snapshot, and one pass tells how many
+   * must end.
+   */
   private evictOldest(evict: (snapshot: S) => void): void {
     const oldestFirst = [...this.snapshots].sort((a, b) => a.version - b.version)
     const freedBytes = oldestFirst.map(() => 0)
@@ -212,7 +227,10 @@ export class UndoLog<S extends OpenSnapshot> {
     this.planSweep()
   }
 
-  /** Near the limit, each commit would cause a sweep. So the log may exceed `maxBytes` by an eighth. */
+  /**
+   * Sets the size at which the next sweep runs. If that were always `maxBytes`, each commit to a nearly full log would
+   * cause a sweep. So the log may exceed `maxBytes` by an eighth.
+   */
   private planSweep(): void {
     const { bytes, maxBytes } = this
     this.sweepAtBytes = Math.min(Math.max(2 * bytes, minSweptBytes), Math.max(maxBytes, bytes + maxBytes / 8))

@@ -11,7 +11,8 @@ import type { RecentCommits } from "./RecentCommits.ts"
 /**
  * After this many commits, a waiting stream wakes even if it wants none of them, and reports the version that it has
  * reached. Otherwise the stream of a seldom written key would fall behind the commits that the store remembers, and a
- * client that lost its connection could not resume it. In a short log, a stream wakes after each quarter.
+ * client that lost its connection could not resume it. If the store keeps few commits, a stream wakes sooner: after a
+ * quarter of the number that it keeps.
  */
 export const maxSkippedCommits = 1024
 
@@ -64,7 +65,10 @@ export class WaitingStreams {
     return this.all.delete(stream)
   }
 
-  /** Called after commits, with what the store remembers of them. The caller may know that those up to `emptyTo` have no keys. */
+  /**
+   * Wakes the streams that want the new commits. `recent` has these commits. If the caller knows that the commits up to
+   * `emptyTo` have no keys, these are skipped.
+   */
   notify(recent: Recent, emptyTo: Version = -1): void {
     if (this.all.size === 0) return
     const { version } = recent

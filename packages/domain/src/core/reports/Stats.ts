@@ -9,6 +9,8 @@ import * as Course from "./Course.ts"
 import * as Histogram from "./Histogram.ts"
 
 /**
+ * What a row of stats counts. The table says for each kind what `name` holds, and what counts as one of its `calls`.
+ *
  * | kind | name | a call |
  * |---|---|---|
  * | `transaction` | its label | a transaction that has ended |
@@ -68,11 +70,13 @@ export interface Stats {
   readonly job: string
   readonly calls: number
   readonly errors: number
-  /** Attempts that have lost. */
+  /** Attempts that have had a conflict. */
   readonly conflicts: number
   readonly roundTrips: number
   readonly times: Histogram.Histogram
-  /** The keys on which most attempts have lost, and how many. The first key of a range stands for the range. */
+  /**
+   * The keys that have caused the most conflicts, each with its count. The first key of a range stands for the range.
+   */
   readonly lost: ReadonlyArray<readonly [Key, number]>
   /** The latest error, or how far a clock is off. Empty if there is none. */
   readonly detail: string
@@ -90,7 +94,10 @@ const maxLostKeys = 5
 /** Names of jobs that are stored for each queue. Otherwise one queue could crowd out everything else. */
 const maxJobNames = 50
 
-/** Most bytes of a report, and of a step of the history. That is enough for 100 to 400 names. */
+/**
+ * Most bytes of a report, and of one *step* of the history, which sums up the reports of a period of time. That is
+ * enough for 100 to 400 names.
+ */
 export const maxBytes = 44 * 1024
 
 /** Stands for the names of a kind that there was no room for. */
@@ -181,8 +188,9 @@ const rowOf = ({
 const isWrong = ({ course, running }: Stats): boolean => (course?.fault ?? running) !== undefined
 
 /**
- * What is wrong comes first, then queues, which the first screen shows, and then what is called most. Locks come last,
- * because their names may have ids.
+ * The order in which rows are kept if a report is too large. Rows with a fault or a stuck call come first. Locks come
+ * last, because their names may contain ids, so there may be very many. The others are sorted by their errors and
+ * conflicts, then job queues first, because the first screen shows them, and then by their calls.
  */
 const byInterest = (a: Stats, b: Stats): number =>
   Number(isWrong(b)) - Number(isWrong(a)) ||
@@ -259,7 +267,7 @@ const statsOf = (row: unknown): Stats | undefined => {
 /** Decodes a report, without the rows that this version can't read. Returns `undefined` for any other value. */
 export const fromValue = (value: Value): Report | undefined => {
   try {
-    // The cast is checked: anything but a list throws here, or has no time.
+    // The cast is safe. For any other value, this line throws, or the check of `atMillis` below fails.
     const [atMillis, ...rows] = jsonOf(value) as ReadonlyArray<number>
     return isCount(atMillis) ? { atMillis: atMillis!, stats: rows.flatMap((row) => statsOf(row) ?? []) } : undefined
   } catch {

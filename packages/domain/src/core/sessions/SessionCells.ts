@@ -92,8 +92,9 @@ export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, se
   tx.get(session.existsKey) !== undefined && session.isOutdated?.() !== true
 
 /**
- * A cleanup action that does nothing. It says that the session has ended by an orderly stop or in a new epoch, so that its
- * jobs and items lose no attempt. Its slot is a tuple, so it outlasts their actions.
+ * The key of a cleanup action that does nothing. It only says that the session has ended by an orderly stop or in a new
+ * epoch, so that its jobs and items are not charged an attempt. Actions are run and deleted in key order. This slot is
+ * a tuple, which sorts last, so the cell is still there while the other actions run.
  */
 export const plannedEndKey = (sid: string): Key => cleanupPrefix(sid) + encodePart(["planned"])
 
@@ -113,7 +114,10 @@ export const trySidOf = (key: Key, prefix: Key): string | undefined => {
   }
 }
 
-/** Characters of a process's name that its session keeps. Every observer reads them. */
+/**
+ * Most characters of a process's name that its session keeps. The limit is low because every process that watches
+ * sessions reads the names.
+ */
 export const maxNameLength = 100
 
 /**
@@ -153,7 +157,7 @@ export const leaseOf = (value: Value): number | undefined => {
 export const heartbeatValue = (count: number, atMillis?: number): Value =>
   atMillis === undefined ? fromCounter(count) : jsonValue([count, Math.floor(atMillis)])
 
-/** Two safe integers fit into this many bytes. Every observer reads them. */
+/** Most bytes of a heartbeat's value. Two safe integers fit. A larger value counts as malformed, and is not parsed. */
 const maxHeartbeatBytes = 64
 
 /** Decodes a heartbeat. `undefined` if it is malformed. */

@@ -22,7 +22,10 @@ export const maskText = '{"$weft":"redacted"}'
 export const isMask = (json: unknown): boolean =>
   Predicate.hasProperty(json, "$weft") && JSON.stringify(json) === maskText
 
-/** Whether there is a mask at any depth, also within a string, which a table makes of a long value. */
+/**
+ * Whether some JSON has a `mask` at any depth. That includes its text within a string, because a table shows a long
+ * value as a string.
+ */
 export const hasMask = (json: unknown): boolean =>
   typeof json === "string"
     ? json.includes(maskText)
@@ -33,7 +36,10 @@ const isRecord = (json: Json): json is JsonObject => Predicate.isObject(json)
 const isMarked = (json: Json, name?: string): json is JsonObject & { readonly value: Json } =>
   isRecord(json) && Object.hasOwn(json, "$weft") && "value" in json && json["$weft"] === (name ?? json["$weft"])
 
-/** For each of Effect's types that has no encoded shape, the fields in which its JSON has its type parameters. */
+/**
+ * Effect's `Option` and `Result` have no encoded shape that describes their JSON. So this lists the fields of their
+ * JSON that hold the values of their type parameters.
+ */
 const parameterFields = new Map([
   ["effect/schema/Option", ["value"]],
   ["effect/schema/Result", ["success", "failure"]]
@@ -63,7 +69,10 @@ class Finder {
     return this.known.get(shape)!
   }
 
-  /** If the shape does not tell where a field is, each of its secrets may be there. */
+  /**
+   * Whether the field at `path` may hold a secret. If the shape does not tell where that field is, the answer is yes if
+   * the shape has any secret.
+   */
   hasSecretAt(shape: Shape, path: Path): boolean {
     const [name, ...rest] = path
     if (name === undefined || !this.hasSecret(shape)) return this.hasSecret(shape)
@@ -76,7 +85,10 @@ class Finder {
     })
   }
 
-  /** JSON does not say which member of a union it is, so each member that it fits hides its secrets. */
+  /**
+   * Returns the paths of the secrets in some JSON. JSON does not say which member of a union it is, so this collects
+   * the secrets of every member that it fits.
+   */
   find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
     const members = shapes.flatMap((shape) => this.layouts.members(shape))
@@ -172,7 +184,7 @@ const unescaped = (json: Json): Json => mapParts(isMarked(json, "literal") ? jso
 export const hideLabelled = (json: Json): Json => {
   if (!isMarked(json, labelName)) return mapParts(json, hideLabelled)
   const paths = json["paths"]
-  // A user may have stored anything.
+  // A user may have stored JSON that only looks like a label, so `paths` must be checked.
   return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(unescaped(json.value), paths) } : json
 }
 

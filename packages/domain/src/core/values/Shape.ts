@@ -8,7 +8,10 @@
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
-/** One node. `t` is its kind. A reference (`ref`) counts nodes from the root down. */
+/**
+ * One node of a shape. `t` is its kind. `coded` is a Schema with a transformation, and `declared` a type such as `Date`
+ * or `Option`. `ref` is for recursive Schemas: it refers to the ancestor at `depth`, where the root has depth 0.
+ */
 export type Shape = (
   | { readonly t: "leaf"; readonly kind: string; readonly checks?: ReadonlyArray<string> | undefined }
   | { readonly t: "literal"; readonly value: string }
@@ -70,8 +73,9 @@ export const of = (schema: Pick<Schema.Constraint, "ast">): Shape =>
   walk(schema.ast, { nodes: [], nameOf: ({ transformation }) => knownTransformations().get(transformation) })
 
 /**
- * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to the script of each web page. So
- * this names a transformation by what its encoded side expects, although a later Effect may reword that.
+ * Like `of`, for a shape that is only sent over the network, and never stored. Web pages call this, and the table
+ * `knownTransformations` would add 4 kB to their script. So it names a transformation by the annotation `expected` of
+ * its encoded side instead. A later Effect may reword that text, so it is not fit for stored shapes.
  */
 export const toSend = (schema: Pick<Schema.Constraint, "ast">): Shape =>
   walk(schema.ast, { nodes: [], nameOf: ({ to }) => to.annotations?.["expected"] as string | undefined })
@@ -177,7 +181,7 @@ const node = (ast: SchemaAST.AST, path: Path): Shape => {
   }
 }
 
-/** Stands among the checks of a union of which exactly one member may fit. */
+/** Added to the `checks` of a union in which exactly one member must fit a value (`mode: "oneOf"`). */
 export const oneOf = "oneOf"
 
 /** Whether `Schema.Class` or one of its like has made the Schema. */
@@ -258,7 +262,7 @@ export const fixedWidthOf = (ast: SchemaAST.AST): string | undefined => {
   return undefined
 }
 
-/** What the checks of a number with a fixed width begin with. */
+/** A fixed width is recorded among the `checks` of a number, as a string with this prefix. */
 export const widthPrefix = "fixed width "
 
 const fieldShape = (ast: SchemaAST.AST, path: Path): Field => {
@@ -288,14 +292,17 @@ export const isInt = "effect/schema/isInt"
 
 const customPrefix = "custom "
 
-/** Whether a shape has a check whose code it does not show, at any depth. A name that only looks like one counts, too. */
+/**
+ * Whether a shape has a custom check, whose code it does not show, at any depth. This searches the shape's JSON text,
+ * so a field name that begins with "custom " also counts.
+ */
 export const hasCustomCheck = (shape: Shape): boolean => JSON.stringify(shape).includes(`"${customPrefix}`)
 
 const checkText = (check: SchemaAST.Check<never>): ReadonlyArray<string> => {
   const annotations = check.annotations as { readonly [key: string]: unknown } | undefined
   const name = representationOf(annotations)
   const inner = check._tag === "FilterGroup" ? check.checks.flatMap(checkText) : undefined
-  // `isInt` decides the bytes, also inside a group that has a name.
+  // `isInt` changes how a number is stored. So it is listed even if it is inside a group of checks with its own name.
   if (name !== undefined) return inner?.includes(isInt) === true ? [name, isInt] : [name]
   if (inner !== undefined) return inner
   return [

@@ -43,7 +43,10 @@ export const jsonDifferences = (written: Shape, read: Shape, path: string): Read
 
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
 
-/** The required objects of a `DDoc` that have become optional, and that have no cell while they are empty. */
+/**
+ * Returns the paths of the required objects of a `DDoc` that have become optional, and that may have no cell. A
+ * required object has no cell while it is empty. Under the new Schema it would then read as absent.
+ */
 const newlyOptional = (old: Shape, next: Shape, cells: ReadonlyArray<string>, at: string): ReadonlyArray<string> => {
   const [was, is] = [old, next].map((shape) =>
     (shape.t === "union" ? shape.of : [shape]).find((each) => each.t === "struct")
@@ -137,6 +140,7 @@ class Comparison {
     if (layouts.members(old).length === 0) return
     let position = given
     if (given !== "free" && given !== "member") {
+      // A *selector* is the bytes in front of a union's value that say which member it is (`ShapeLayout.ts`).
       const hasSelector = layouts.hasSelector(old)
       if (hasSelector !== layouts.hasSelector(next))
         return this.changed(old, next, path, selectorAdvice(layouts.stored(next)))
@@ -253,7 +257,8 @@ class Comparison {
       })
       if (rival !== undefined) this.report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
       if (keepsMarks) return
-      // Of two members whose JSON looks alike, one gets a mark. A new or moved member can change which one.
+      // In JSON, two members may look alike. `JsonCodec` then wraps one of them in a *mark*, an object that tells them
+      // apart. A new or moved member can change which of the two gets the mark.
       const twin = next.find((each, at) => {
         const before = successors.indexOf(each)
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
@@ -264,10 +269,12 @@ class Comparison {
   }
 
   /**
-   * Whether a stored value of `member` may be decoded as `rival`, and so change. If `rival` already stood before
-   * `member` in the old union (`wasBefore`), it took such values when they were written, so `member` has none. Structs
-   * are the exception: `SchemaBinary` bypasses the Schema if it has no check or transformation, so such values may
-   * exist.
+   * Whether a stored value of `member` may now be decoded as `rival`, and so change.
+   *
+   * `wasBefore` says that `rival` already stood before `member` in the old union. Any value that `rival` accepts was
+   * then written as `rival`, so no stored value of `member` is at risk. Structs are the exception. `SchemaBinary`
+   * bypasses the Schema of a struct that has no check or transformation, so such a value may have been stored as
+   * `member`.
    */
   private mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
     if (isPassedOn(rival) && isPassedOn(member)) return false
@@ -312,8 +319,8 @@ const includesLeaf = (next: Shape, old: Shape): boolean => {
 }
 
 /**
- * Whether a number has the same bytes under both shapes. In a field of a struct, the tag says how the number is
- * written, so an integer can become any number. Elsewhere there is no tag, and the layouts must be equal.
+ * Whether a number has the same bytes under both shapes. In a field of a struct, the field's header says how the number
+ * is written, so an integer can become any number. Elsewhere there is no such header, and the layouts must be equal.
  */
 const hasSameBytes = (old: Shape, next: Shape, position: Position): boolean => {
   const [was, is] = [numberLayout(old), numberLayout(next)]

@@ -79,7 +79,7 @@ export class ClientLeases<H extends LeasedItem, B> {
         if (!Sessions.exists(tx, session)) return { ended: session }
         const earlier = ClientRequests.find(tx, session, id)
         // The request is known. Either the client has sent it again, and gets the same item. Or it is `"late"`: the
-        // client has ended it before it arrived.
+        // client has given it up and has gone on to a later request.
         if (earlier !== undefined) return earlier === "late" ? undefined : this.find(tx, session, earlier.stamp)?.held
         const [item] = provider.take(tx, 1, session)
         if ("unreadable" in item! || "isPrepared" in item!) return item
