@@ -2,8 +2,8 @@
  * Runs this process's share of the cleanup in one store. docs/internals/CLEANUP.md has the whole picture.
  *
  * A *chore* is cleanup that goes in bounded steps, such as the removal of a collection's expired values. Any process may
- * run a step at any time. This one does when the chore is due, and when the store closes. It forgets a chore that has no
- * time left.
+ * run a step at any time. This process runs a chore when it is due, and when the store closes. It forgets a chore once
+ * no further time is scheduled for it.
  */
 import type * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -21,7 +21,10 @@ export interface Chore {
   readonly key: Key
   /** The `StoreKey` of the store. Naming that type here would be circular. */
   readonly store: Context.Key<any, any>
-  /** Does some of the work. Returns when more is due, which is in the past if some is left. */
+  /**
+   * Does some of the work. Returns the time at which the next step is due, in milliseconds since 1970. That is in the
+   * past if work is left now, and `undefined` if nothing more is due.
+   */
   readonly step: Effect.Effect<number | undefined, StoreError, any>
   /** Makes the same chore without a reference to the collection's handle. */
   readonly withoutHandle?: (() => Chore) | undefined
@@ -43,9 +46,9 @@ const foreignDelayMillis = 50
 const retryMillis = 1_000
 
 /**
- * A chore keeps the handle of its collection in memory, with kilobytes of codecs, although another process may have
- * dropped the collection. So a chore that waits lets go of its handle after this time, in milliseconds. The process
- * still knows the store's time then, so letting go needs no call to the store.
+ * A waiting chore keeps the handle of its collection in memory, with kilobytes of codecs, even if another process has
+ * dropped the collection. So after this many milliseconds, it is replaced by `withoutHandle`. The time is short enough
+ * that the estimate of the store's clock is still fresh, so that alarm needs no call to the store.
  */
 const keepHandleMillis = 300_000
 
@@ -72,16 +75,16 @@ interface Entry {
   /** Whether a step should run now, or is running. */
   isPending: boolean
   readonly alarms: Alarms<Entry>
-  /** `undefined` while the chore has a fiber. */
+  /** The alarm for its next run. `undefined` while a fiber is running the chore, or is about to. */
   alarm: Alarm<Entry> | undefined
 }
 
 export class DueWork {
-  /** Runs last when the store closes, and has its own time limit. The watch of the sessions sets it. */
+  /** Runs after the chores when the store closes, and has its own time limit. `SessionWatch.ts` sets it. */
   lastStep: Effect.Effect<void> = Effect.void
   private readonly engine: StoreClient
   private readonly entries = new Map<Key, Entry>()
-  /** Only tests use a store with several clocks. */
+  /** The alarms for each `Clock`. There are several only in tests. */
   private readonly alarms = new WeakMap<Clock.Clock, Alarms<Entry>>()
   private ownWrites = 0
 
@@ -100,6 +103,7 @@ export class DueWork {
    */
   schedule(chore: Chore, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
     const entry = this.entries.get(chore.key) ?? this.add(chore, clock)
+    // If the chore has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
     const regainsHandle = entry.chore.withoutHandle === undefined && chore.withoutHandle !== undefined
     entry.chore = chore
     if (cause === "ownWrite") {
@@ -136,7 +140,7 @@ export class DueWork {
     return entry
   }
 
-  /** Sets the alarm of a chore, or forgets a chore that has no time left. */
+  /** Sets the alarm of a chore, or forgets the chore if it is never due again. */
   private wait(entry: Entry, nowMillis: number): void {
     const { alarm, alarms, chore, delayMillis, dueMillis } = entry
     if (dueMillis === never) return void this.entries.delete(chore.key)
@@ -147,6 +151,7 @@ export class DueWork {
 
   private readonly onTime = (entry: Entry, nowMillis: number): void => {
     entry.alarm = undefined
+    // The chore is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
     if (nowMillis < entry.dueMillis) {
       entry.chore = entry.chore.withoutHandle?.() ?? entry.chore
       return this.wait(entry, nowMillis)
@@ -179,7 +184,8 @@ export class DueWork {
         StoreError
       >
       const next = yield* step.pipe(
-        // A user who may only read leaves the work to others. So does a handle whose collection was dropped or migrated.
+        // After an error, try again later. But give the chore up if a retry can't help, as when the user may only read,
+        // or when the collection was dropped or migrated. Other processes then do the work.
         Effect.catch((error) =>
           Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? never : now + retryMillis)
         ),

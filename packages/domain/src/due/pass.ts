@@ -2,8 +2,9 @@
  * Removes expired items whose index cells this process can't compute. A *pass* first removes the items, and then searches
  * the indexes for cells whose item is gone. Readers skip such cells meanwhile.
  *
- * A pass may take many short processes, so its position is in the cell `(name, null, "pass")`. It is slow, so it leaves
- * items that have only just expired to the processes that have the handle.
+ * A pass may be spread over many short-lived processes, so its position is stored, in the cell `(name, null, "pass")`.
+ * A pass is slow. So it skips items that have only just expired, and leaves them to the processes that have the
+ * collection's handle.
  *
  * `sweep.ts` uses this for maps with indexes and for tuple spaces. It knows a collection only by its name, and so lacks
  * the application's code that finds the index cells of an item.
@@ -87,9 +88,11 @@ export const continuePass = (tx: TxView, base: Collection<unknown>, limit: numbe
     return tx.nowMillis()
   }
   if (stored !== undefined) tx.delete(key)
-  // A large collection rests longer, so its passes cost about a step a minute.
+  // The next pass waits one minute for each step that this one took. So on average, passes cost about one step a
+  // minute, however large the collection is.
   const restedMillis = tx.nowMillis() + steps * graceMillis
-  // A pass of several steps may have used up the reminder of an item that was written behind its position.
+  // While a pass of several steps ran, a writer may have added an item at a position that it had already passed. The
+  // reminder of that item may have been used up for a step of this pass. So plan another pass.
   if (stored !== undefined && pass.hasRemoved) return restedMillis
   return pass.nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(pass.nextMillis, restedMillis)
 }

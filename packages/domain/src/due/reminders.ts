@@ -31,7 +31,10 @@ import { laterMillis, sweep } from "./sweep.ts"
 const remindersPerStep = 32
 const itemsPerStep = 256
 
-/** A commit takes time. So a writer relies only on a reminder that is at least this far away, in milliseconds. */
+/**
+ * A writer skips setting a reminder if it has already set one. But that one must still exist when the commit arrives,
+ * and a commit takes time. So it must be at least this many milliseconds in the future.
+ */
 const marginMillis = Cells.graceMillis / 2
 
 interface Reminder {
@@ -42,7 +45,9 @@ interface Reminder {
 
 const written = sharedByCopies("reminders", () => new WeakMap<object, Map<Key, Reminder>>())
 
-/** Returns the last reminder that this process has committed for each subject, until its time. */
+/**
+ * Returns the last reminder that this process has committed for each subject. `handleSome` forgets those that are past.
+ */
 const writtenBy = (engine: object): Map<Key, Reminder> => {
   let known = written.get(engine)
   if (known === undefined) written.set(engine, (known = new Map()))
@@ -68,7 +73,10 @@ export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMil
   tx.onCommit({ effect: remember })
 }
 
-/** Sweeps a part of a reminder's subject, and moves the reminder. Returns whether more is due there. */
+/**
+ * Handles a due reminder: sweeps a part of its subject, deletes the reminder, and sets the next one. Returns whether
+ * the subject has more to remove right now.
+ */
 const handle = (store: StoreKey<any>, key: Key): Effect.Effect<boolean, StoreError, any> => {
   const subject = Cells.subjectOf(key)
   const move = (nextMillis: (tx: TxView) => number | undefined) =>
@@ -78,7 +86,7 @@ const handle = (store: StoreKey<any>, key: Key): Effect.Effect<boolean, StoreErr
       tx.delete(key)
       if (next === undefined) return false
       const isMore = next <= tx.nowMillis()
-      // A subject with much to remove goes behind the others that are due.
+      // If more is left, the new reminder has the present time. So this subject comes after the others that are due.
       if (isMore) tx.set(Cells.keyOf(tx.nowMillis(), subject), presenceMarker)
       else remind(tx, store, subject, next)
       return isMore
@@ -127,13 +135,22 @@ const sweeping = (store: StoreKey<any>, key: Key, subject: Key): Chore => ({
 })
 
 interface EvictionOptions {
-  /** Whether the step depends on the handle's time to live. Otherwise one handle evicts for all with the same name. */
+  /**
+   * Whether the step depends on the handle's time to live. If so, handles with different times to live get separate
+   * chores. Otherwise all handles with the same name share one.
+   */
   readonly isByTimeToLive?: boolean
-  /** Whether `sweep` is much slower than the handle, which knows the index cells of a value. */
+  /**
+   * Whether the chore must keep its handle while it waits. Set it if `sweep` is much slower than the handle's own
+   * eviction, because only the handle can compute the index cells of a value.
+   */
   readonly needsHandle?: boolean
 }
 
-/** Makes `Hooks.evict`. `step` removes some expired values, and returns the next expiry time. `sweep.ts` must know the kind. */
+/**
+ * Makes `Hooks.evict` for a kind of collection. `step` removes some expired values, and returns the next expiry time.
+ * The kind also needs an entry in `byKind` of `sweep.ts`.
+ */
 export const eviction =
   (step: () => Chore["step"], { isByTimeToLive = false, needsHandle = false }: EvictionOptions = {}): Hooks["evict"] =>
   ({ items, name, store, timeToLiveMillis }) => {

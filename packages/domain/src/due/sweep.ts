@@ -38,7 +38,10 @@ const never = Number.POSITIVE_INFINITY
 /** Removes up to about `limit` expired items. Returns when more is due. */
 type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | undefined
 
-/** Only the application's code finds the index cells of an entry. So this searches the indexes afterwards. */
+/**
+ * Sweeps a map. Only the application's code can compute the index cells of an entry. So if the map has indexes, this
+ * removes the entries first, and then searches the indexes for cells without an entry (`pass.ts`).
+ */
 const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
   const hooks: Hooks = {
     beforeChange: (tx, key, before, after) => indexes.update(tx, key, before, after),
@@ -69,13 +72,17 @@ const removeStaleFlagsIfEmpty = (tx: TxView, meta: Key, generation: Generation, 
   return staleFlags.length === limit
 }
 
-/** An item in flight may come back, and has then kept its expiry time. Returns when to look for such items. */
+/**
+ * Returns when to sweep again because of the items in flight. Such an item is not removed while it is handled. But it
+ * may be requeued with its old expiry time, and must be removed then.
+ */
 const nextInFlight = (tx: TxView, start: Key, limit: number): number => {
   const times = tx.peek({ start, end: prefixEnd(start), limit }).map(({ value }) => expiryOf(value) ?? never)
   return Math.max(Math.min(...times), tx.nowMillis() + graceMillis)
 }
 
 const sweepQueue: Sweep = (tx, base, limit) => {
+  // The sweep doesn't know the queue's options. Removing expired items needs no capacity, deliveries or backoff.
   const cells = new QueueCells(base, undefined, 1, () => 0)
   const { keys, next } = cells.findExpired(tx, limit)
   cells.evict(tx, keys)
@@ -152,7 +159,8 @@ export const sweep = (tx: TxView, subject: Key, limit: number): number | undefin
   const { changeCount } = tx
   const next = typeof name === "string" ? sweepCollection(tx, name, limit) : tx.nowMillis() + laterMillis
   if (next === undefined || next === never) return undefined
-  // A damaged or forged cell may look due, and yet stay. The sweeps would then never rest.
+  // A damaged or forged cell may look due, and yet not be removed. So if more is due but nothing has changed, wait a
+  // while. Otherwise the sweep would repeat without end.
   const isStuck = next <= tx.nowMillis() && tx.changeCount === changeCount
   return isStuck ? tx.nowMillis() + graceMillis : next
 }

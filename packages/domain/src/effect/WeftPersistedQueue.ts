@@ -106,13 +106,15 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
           const { element, id, name } = options
           const add = (id: string, element: unknown) =>
             Tx.transact(Effect.andThen(names.add(name), offer(queueOf(name), { ...options, id, element })))
+          // Inside a workflow, the engine may take the offer over, and add the item in a commit of its own.
           const takeOver = yield* TakeOverItem
           if (takeOver && (yield* takeOver({ store, queue: `${prefix}/${name}`, name, id, element, add }))) return
           yield* run(add(id, element))
         }),
         take: (options) => {
-          // An *item* is an element that a workflow has put into a `DurableQueue`. Its attempt fails only by an outage
-          // or a deploy. Its execution would wait for ever if the item were given up, so its attempts have no limit.
+          // An *item* is an element that a workflow has put into a `DurableQueue`. An attempt at an item fails only
+          // because of an outage or a deploy. If the item were given up, the workflow would wait for it for ever. So
+          // its attempts have no limit.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
           return run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))
         },
@@ -129,7 +131,10 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
     })
   )
 
-/** A transaction of its own, or a part of one. */
+/**
+ * Adds an element, unless its id is taken. With `untilExecuted`, the id is free again once its element is done. The
+ * caller runs this in a transaction.
+ */
 const offer = (queue: ItemQueue, { deduplicate, delay, element, id, isCustomId }: Parameters<Service["offer"]>[0]) =>
   Effect.gen(function* () {
     const before = isCustomId ? Option.getOrUndefined(yield* queue.get(id)) : undefined
@@ -138,7 +143,10 @@ const offer = (queue: ItemQueue, { deduplicate, delay, element, id, isCustomId }
     yield* queue.add(element, { id, delay })
   })
 
-/** The type of a finalizer can't express an error, so the cast hides it. `PersistedQueue`'s `take` declares it. */
+/**
+ * Fails the finalizer of a take. The type of a finalizer can't have an error, so the cast hides it. The type of
+ * `PersistedQueue`'s `take` has that error.
+ */
 const failUnconfirmed = (queue: string, id: string) =>
   Effect.fail(
     new PersistedQueue.PersistedQueueError({
@@ -149,8 +157,9 @@ const failUnconfirmed = (queue: string, id: string) =>
 const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
 
 /**
- * Saves a checkpoint for an item whose handler was interrupted because its worker stops. That handler may have taken
- * effect. Without a checkpoint, the workflow would remove the item as not begun.
+ * Records that the handler of an item has begun, after a stop of its worker has interrupted it. The handler may have
+ * had effects already. The record is a checkpoint of the job. Without it, the workflow would take the item for one that
+ * has not begun, and remove it.
  */
 const noteBegun = ({ saveCheckpoint }: ItemRun) =>
   Effect.ignore(patiently(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
@@ -167,8 +176,11 @@ const failedBy = Effect.fnUntraced(function* (
 })
 
 /**
- * Takes an element until the scope closes, which acknowledges it or requeues it. A job queue runs handlers instead.
- * So its handler hands over the element, and waits for the end of the scope.
+ * Takes an element until the scope closes, which acknowledges it or requeues it.
+ *
+ * A job queue has no such operation: it only runs handlers. So this starts `queue.process` in a fiber of its own,
+ * `running`. Its handler passes the element to the caller through `taken`, and then waits for `ended`, which the
+ * finalizer of the scope completes. `handled` says that the handler has ended.
  */
 const take = (
   queue: ItemQueue,
@@ -184,6 +196,7 @@ const take = (
       const { maxAttempts, name } = options
       const isItem = name.startsWith(prefixes.item)
       let [isTaken, isCompleted] = [false, false]
+      // Gives the element back: the job queue requeues a job whose handler is interrupted.
       const requeue = Effect.andThen(
         Effect.sync(() => running.interruptUnsafe()),
         Effect.never
@@ -197,12 +210,15 @@ const take = (
         isTaken = true
         const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
         const completeAndNote = Effect.andThen(complete(), noteCompleted)
+        // Let the code that handles the item complete the job within its own transaction.
         if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         const commit = (how: "done" | "cutOff") =>
           how === "done" ? patiently(Store, Tx.transact(completeAndNote)) : Effect.andThen(noteBegun(run), requeue)
-        // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
-        // with it. So this fails (`JobLost`), or stops the queue when the session ends.
+        // The element may have been removed meanwhile, or have gone to another process. If the handler just returned,
+        // `process` would then wait for the next element, and the caller with it. So the handler completes the job
+        // itself, which fails with `JobLost` in that case. And if the end of the session interrupts the handler, it
+        // stops `process`, too.
         const completed = Effect.catchIf(
           Effect.flatMap(Deferred.await(ended), (how) => (isCompleted ? Effect.void : commit(how))),
           (error) => StoreError.is(error),
@@ -213,6 +229,7 @@ const take = (
           Effect.ensuring(Deferred.succeed(handled, undefined))
         )
       }
+      // If the handler has failed before it passed an element to the caller, try the next element.
       const next: Effect.Effect<void, StoreError, Store> = Effect.catchIf(
         queue.process(handler),
         (error) => !StoreError.is(error),
@@ -227,7 +244,8 @@ const take = (
           else if (Cause.hasInterruptsOnly(exit.cause))
             yield* isItem ? Deferred.succeed(ended, "cutOff") : Fiber.interrupt(running)
           else yield* Deferred.fail(ended, yield* failedBy(exit.cause, found, options))
-          // A success waits out an outage, for as long as the lease lasts.
+          // After a success, wait until the handler has completed the job. In an outage, that takes until the lease
+          // ends at most.
           const outcome = Exit.isSuccess(exit) ? restore(Deferred.await(handled)) : Effect.void
           yield* Effect.ensuring(outcome, store.engine.grace.wait(Fiber.await(running), Effect.void))
           const isConfirmed = isCompleted || running.pollUnsafe()?._tag === "Success"
@@ -238,7 +256,10 @@ const take = (
     })
   )
 
-/** Removes the elements that were done before a time ago. An element that was offered again meanwhile is not done. */
+/**
+ * Removes the elements that have been in `state` for at least `age`. One that was offered again meanwhile has left that
+ * state, and stays.
+ */
 const removeOld = (
   queue: ItemQueue,
   state: "completed" | "dead",

@@ -58,7 +58,8 @@ const Learned = Schema.Union([
 ])
 
 /**
- * A state, and when it was written. That time is by the *limit's clock*: the fastest clock that has used this limit.
+ * The Schema of a stored state, with the time at which it was written. That time is by the *limit's clock*. If the
+ * clocks of the processes differ, that is the fastest one that has used this limit (`FutureTimes.ts`).
  */
 const timed = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
 
@@ -82,7 +83,9 @@ const updateState = <S, A>(
         const { answer, next } = rule(before?.state, atMillis)
         if (next === undefined) return answer
         const after = { state: next.state, atMillis }
-        // The state expires by the limit's clock, or the process with the fastest clock would find it expired.
+        // `untilMillis` is by the limit's clock, which may be ahead of ours. The time to live is counted from our own
+        // time, so that the state expires at `untilMillis`. Otherwise the process with the fastest clock would find it
+        // expired too early.
         if (next.untilMillis === undefined) yield* states.modify(key, () => after)
         else yield* states.set(key, after, { timeToLive: Math.ceil(next.untilMillis - storeMillis) })
         return answer
@@ -108,11 +111,15 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
     RateLimiter.RateLimiterStore,
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
-      // What a transaction has done outside the store remains if it fails. So do the tokens that it took.
+      // Tokens are taken outside the caller's transaction. If that fails, what it has done outside the store remains
+      // done, so its tokens must remain taken.
       const ownContext = memoize((context: Context.Context<never>) =>
         Context.add(outsideContext(context), Store, store)
       )
-      /** `joining` does the same as `self`, but can run inside a transaction. */
+      /**
+       * Runs `self` outside the caller's transaction. Under `Tx.explain`, which must take no tokens, it runs `joining`
+       * without a commit instead. `joining` does the same as `self`, but can run inside a transaction.
+       */
       const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
         Effect.withFiber((fiber) => {
           const taken = isExplained(fiber) ? withoutCommit(joining(), Store) : self

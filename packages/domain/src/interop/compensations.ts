@@ -3,8 +3,8 @@
  * checks that the installed version still has them.
  *
  * Effect never tells its engine that a step has a compensation. But while the step runs, the stack of its fiber has the
- * function that will register it. This file runs `withCompensation` once, and remembers the source text of that function,
- * as `fiberFrames.ts` does for caches.
+ * function that will register the compensation. So this file runs a sample of `withCompensation`, and remembers the
+ * source text of that function. It then recognizes compensations by that text, as `fiberFrames.ts` does for caches.
  */
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
@@ -29,7 +29,10 @@ export const framesOf = (fiber: AnyFiber): ReadonlyArray<Frame> =>
 export const countFinalizers = ({ state }: Scope.Scope): number =>
   state._tag === "Open" ? (state.finalizers?.size ?? 1) : 0
 
-/** Returns the finalizers of a scope, the first one first. A scope keeps a single one in another field than several. */
+/**
+ * Returns the finalizers of a scope, in the order in which they were added. Effect keeps a single finalizer in the
+ * field `finalizer`, and several in `finalizers`.
+ */
 export const finalizersOf = ({ state }: Scope.Scope): Array<Finalizer> => {
   if (state._tag !== "Open") return []
   return state.finalizer === undefined ? [...(state.finalizers?.values() ?? [])] : [state.finalizer]
@@ -43,8 +46,9 @@ export const takeFinalizers = (scope: Scope.Scope, exit: AnyExit): Array<Finaliz
 }
 
 /**
- * Samples the copy of Effect that has made a workflow, because a bundler gives each copy other source text. With an
- * unknown Effect, a compensation could be lost without a word. So that dies with `UnsupportedEffect`.
+ * Finds the source texts of a compensation's frame and finalizer, in the copy of Effect that has made `workflow`. Each
+ * copy must be sampled, because a bundler gives each other source text. If the sample does not behave as expected, a
+ * compensation could be lost silently. So this then dies with `UnsupportedEffect`.
  */
 const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
   const instance = WorkflowInstance.initial(workflow, "")
@@ -66,6 +70,7 @@ const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
   )
   yield* sample
   const finalizerText = String(finalizersOf(instance.scope)[0])
+  // Test the texts: add a second compensation and an ordinary finalizer. Exactly the two compensations must match.
   yield* sample
   yield* Scope.provide(
     Effect.addFinalizer(() => Effect.void),
@@ -78,7 +83,10 @@ const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
   return { frameText, finalizerText }
 })
 
-/** `(value) => addFinalizer((exit) => isSuccess(exit) ? void : compensation(value, exit.cause))` */
+/**
+ * Matches the source text of a compensation's frame, whatever names a minifier has chosen: `(value) =>
+ * addFinalizer((exit) => isSuccess(exit) ? void : compensation(value, exit.cause))`
+ */
 const frameForm = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: ?[\w$]+\(\1, ?\2\.cause\)\)$/
 
 /** Recognizes the compensations of each copy of Effect that it has learned. */
@@ -99,6 +107,8 @@ export class Recognizer {
   readonly isOfOtherCopy = (frame: Frame): boolean =>
     !this.isCompensation(frame) && frameForm.test(String(frame.payload))
 
-  /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
+  /**
+   * Whether a finalizer was added by `Workflow.addFinalizer`. Any other finalizer only releases a resource of one run.
+   */
   readonly isDurable = (finalizer: Finalizer): boolean => this.finalizerTexts.has(String(finalizer))
 }

@@ -6,8 +6,9 @@
  * - In `Effect.timeout` and `Effect.raceFirst`, the bailout decides the race. So the timer is gone when the wait begins.
  * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes it.
  *
- * Keeping the attempt open instead would hold its snapshot and its SQL transaction, and each conflict would restart the
- * timer. The option `timeout` has neither fault, so the refusal names it.
+ * The alternative is to keep the attempt open during the wait. But that would hold its snapshot and its SQL
+ * transaction, and each conflict would restart the timer. The option `timeout` of a transaction has neither problem, so
+ * the error recommends it.
  *
  * A *side* is the fiber of one of the effects in a race. `supervisor.ts` reports what the fibers of a body do.
  */
@@ -26,7 +27,10 @@ type Race = object | undefined
 class Races {
   refusalOfWait: Error | undefined = undefined
   private readonly attempt: GuardedAttempt
-  /** A fiber that waits for the store has left the attempt for that time, and so counts as running. */
+  /**
+   * The fibers of the body that are not blocked. A fiber that waits for the store has left the attempt for that time,
+   * so it is not reported as blocked, and stays in this set.
+   */
   private readonly running = new Set<AnyFiber>()
   private readonly blocked = new Set<AnyFiber>()
   /** The sides that have not ended. */
@@ -40,7 +44,8 @@ class Races {
 
   onStart(fiber: AnyFiber, starter: AnyFiber, isRoot: boolean): void {
     this.running.add(fiber)
-    // `Effect.forEach` starts further fibers for a parent that is blocked.
+    // The fiber that starts another one is usually running. Not so with `Effect.forEach`, which starts further fibers
+    // on behalf of a parent that is blocked.
     if (!this.blocked.has(starter)) this.running.add(starter)
     if (isRoot) this.sides.set(fiber, { race: (starter as FiberInternals)._stack?.at(-1), caller: starter })
   }
@@ -74,14 +79,19 @@ class Races {
       const kind = raceKindOf(side)
       if (kind === "race") this.racesWithWait.add(race)
       if (kind !== "raceFirst") return
-      // The caller gets the bailout, and could catch it and go on as if the time were over.
+      // The race passes the bailout to its caller, which could catch it and go on as if the timeout had expired. So the
+      // caller counts as waiting, too.
       branch.addWaitingFiber(caller)
-      // `Tx.orElse` may still find another way, so only the wait itself is refused.
+      // Don't refuse yet: `Tx.orElse` may still succeed with another branch. The refusal applies only if the
+      // transaction really comes to wait.
       this.refusalOfWait ??= new WaitInRace(this.attempt.label)
     }
   }
 
-  /** Effect resumes the fibers that wait for this one only after it has told the supervisor. So the check comes later. */
+  /**
+   * Schedules a check whether the whole body is blocked. It can't be done at once: Effect first tells the supervisor
+   * about `fiber`, and only then resumes the fibers that wait for it.
+   */
   private checkSoon(fiber: AnyFiber): void {
     if (this.racesWithWait.size === 0 || this.running.size > 0 || this.isCheckScheduled) return
     this.isCheckScheduled = true
@@ -91,7 +101,10 @@ class Races {
     }, 0)
   }
 
-  /** Whether the whole body is blocked, and not by the store. A request may be one to `Tx.resolver`. */
+  /**
+   * Whether the whole body is blocked, and not by the store. A fiber that waits for an `Effect.request` may be waiting
+   * for the store, through `Tx.resolver`. So it does not count as idle.
+   */
   private isIdle(): boolean {
     return this.running.size === 0 && ![...this.blocked].some(waitsForRequest)
   }
@@ -102,7 +115,9 @@ class Races {
     interruptAll(rivals)
   }
 
-  /** A side that is interrupted has lost, and only runs its finalizers. */
+  /**
+   * Returns the sides of these races that can still win. An interrupted side has lost, and only runs its finalizers.
+   */
   private openSidesOf(races: ReadonlySet<Race>): ReadonlyArray<AnyFiber> {
     return [...this.sides].flatMap(([side, { race }]) => (races.has(race) && !isInterrupted(side) ? [side] : []))
   }
@@ -112,7 +127,10 @@ const interruptAll = (fibers: ReadonlyArray<AnyFiber>): void => fibers.forEach((
 
 const byAttempt = sharedByCopies("races", () => new WeakMap<GuardedAttempt, Races>())
 
-/** Called when a body starts any fiber, because a side of a later race may wait for that fiber. */
+/**
+ * Returns the races of an attempt, and begins to track them if necessary. It is called when a body starts any fiber,
+ * not only for a race, because a side of a later race may wait for that fiber.
+ */
 export const followRaces = ({ root }: GuardedAttempt): Races => {
   let races = byAttempt.get(root)
   if (races === undefined) byAttempt.set(root, (races = new Races(root)))

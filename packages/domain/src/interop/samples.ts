@@ -18,11 +18,17 @@ import type { SharedKind } from "./defects.ts"
 import type { AnyFiber, FiberInternals } from "./fibers.ts"
 import type { Sample } from "./Marks.ts"
 
-/** In shared work, the first frame of the stack has the function that stores the result. */
+/**
+ * The mark of shared work, such as a cache's lookup: the first frame of its stack has the function that stores the
+ * result.
+ */
 export const firstFrameOf = (fiber: AnyFiber): string | undefined =>
   (fiber as FiberInternals)._stack?.[0]?.onExit?.toString()
 
-/** The last frame of a blocked fiber has the effect that cancels its wait, and that effect has a function. */
+/**
+ * The mark of what a blocked fiber waits for. The last frame of its stack has the effect that cancels the wait, and the
+ * mark is the first function in that effect.
+ */
 export const lastFrameOf = (fiber: AnyFiber): string | undefined =>
   fieldsOf((fiber as FiberInternals)._stack?.at(-1))
     .flatMap(fieldsOf)
@@ -33,7 +39,10 @@ const fieldsOf = (value: unknown): Array<unknown> => (isObject(value) ? Object.v
 
 type AnyRequest = Request.Request<void>
 
-/** The module `RequestResolver` would make each process load Effect's SQL and persistence, so this is a plain object. */
+/**
+ * Makes a request whose resolver runs `batch`. The resolver is a plain object, because importing the module
+ * `RequestResolver` would make each process load Effect's SQL and persistence.
+ */
 const requestTo = (batch: Effect.Effect<void>) => {
   const resolver: Partial<RequestResolver<AnyRequest>> = {
     batchKey: () => batch,
@@ -50,7 +59,10 @@ export const firstObserverOf = (fiber: AnyFiber): string | undefined =>
 
 const newScope = "a new scope"
 
-/** An `RcMap` has no frame of its own. It starts a root fiber in an uninterruptible region, and gives it a new scope. */
+/**
+ * The mark of an `RcMap`'s lookup, which has no frame of its own. It is recognized by how it starts: as a root fiber,
+ * from an uninterruptible region, and with a new scope.
+ */
 export const startOf = (fiber: AnyFiber, starter: AnyFiber): string | undefined => {
   const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
   const hasNewScope = scope?.state._tag === "Empty" && scope !== Context.getOrUndefined(starter.context, Scope.Scope)
@@ -83,7 +95,10 @@ const forks: ReadonlyArray<Start> = [
 const race: Start = (work) => Effect.race(work, Effect.never)
 const raceFirst: Start = (work) => Effect.timeout(work, Infinity)
 
-/** Ordinary code that puts a frame with a finalizer on its stack. Shared work could be built from the same. */
+/**
+ * Ordinary code that puts a frame with a finalizer on its stack. These are sampled because a version of Effect might
+ * build its shared work from the same functions. The mark would then match ordinary fibers, too.
+ */
 const finalizers: ReadonlyArray<Start> = [
   Effect.scoped,
   Effect.ensuring(Effect.void),
@@ -147,12 +162,16 @@ export const sampleObservers = (): ReadonlyArray<Sample<RaceKind>> => {
     sampleOf<RaceKind>("race", firstObserverOf, race),
     sampleOf<RaceKind>("raceFirst", firstObserverOf, raceFirst)
   ]
-  // With one mark for both, `Effect.race(a.take, b.take)` would be refused.
+  // If both kinds of race had the same mark, the valid `Effect.race(a.take, b.take)` would be refused. So report no
+  // mark at all, which makes `Marks.ts` log a warning.
   if (races[0]!.mark === races[1]!.mark) return [{ kind: "race", mark: undefined }]
   return [...races, ...forks.map((start) => sampleOf<RaceKind>("ordinary", firstObserverOf, start))]
 }
 
-/** Samples only ordinary fibers, because each process would otherwise load `RcMap`. */
+/**
+ * Returns the known mark of an `RcMap`, and samples of ordinary fibers. `RcMap` itself is not run, because each process
+ * would then have to load that module.
+ */
 export const sampleStarts = (): ReadonlyArray<Sample<"resource">> => [
   { kind: "resource", mark: newScope },
   ...[...forks, race, raceFirst].map((start) =>

@@ -3,11 +3,11 @@
  * requests. Effect runs these with the services of their first caller, and so in that caller's transaction. Other callers
  * would get values that were never committed, and their reads and writes would count for the wrong transaction.
  *
- * Running such work outside the transaction by default would be wrong in silence, too: a body that writes what it has
- * read through a cache would lose updates. So the transaction is refused, and the user chooses.
+ * Running such work outside the transaction by default would also be wrong without an error: a body that writes what it
+ * has read through a cache would lose updates. So the transaction is refused, and the user chooses.
  *
- * `supervisor.ts` follows the fibers that start in a body, because shared work may fork. An operation of the body's own
- * fiber pays one comparison.
+ * `supervisor.ts` follows the fibers that start in a body, because shared work may fork. For an operation in the body's
+ * own fiber, the whole check is one comparison.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -25,7 +25,9 @@ export const IsOutside = Context.Reference<boolean>("@weft/domain/IsOutside", { 
 
 export interface SharedWork {
   readonly kind: SharedKind
-  /** The fibers that may keep the result. One cache may ask another. */
+  /**
+   * The fibers that may store the result for later callers. There are several if one cache's lookup asks another cache.
+   */
   readonly keepers: ReadonlyArray<AnyFiber>
 }
 
@@ -34,7 +36,10 @@ const state = sharedByCopies("sharedWork", () => ({
   workOf: new WeakMap<AnyFiber, () => SharedWork | undefined>(),
   /** Number of fibers that are blocked in a body. */
   blocked: 0,
-  /** The fibers that have begun a transaction while a body was blocked, and the `cache` of each. */
+  /**
+   * The fibers that have begun a transaction while a body was blocked. Also has the `cache` of each: an internal object
+   * of Effect's fibers, by which `hasUsedStore` recognizes the batch that a fiber belongs to.
+   */
   storeUsers: new WeakSet<object>()
 }))
 
@@ -43,7 +48,10 @@ const within = (around: SharedWork | undefined, kind: SharedKind, fiber: AnyFibe
   keepers: [fiber, ...(around?.keepers ?? [])]
 })
 
-/** Returns the shared work between a fiber and its transaction. Shared work may begin a transaction of its own. */
+/**
+ * Returns the shared work that a fiber is doing within a transaction, if any. Shared work may begin a transaction of
+ * its own, and the fiber that has begun it may use it.
+ */
 export const sharedWorkOf = (fiber: AnyFiber, { transaction }: GuardedAttempt): SharedWork | undefined => {
   if (fiber === transaction.fiber) return undefined
   const kind = sharedKindOf(fiber)
@@ -65,8 +73,10 @@ export const refuseSharedWork = (
   if (work === undefined) return undefined
   const defect = given ?? new SharedWorkInTransaction(attempt.root.label, work.kind)
   attempt.refuse(defect)
-  // A cache would keep a plain defect for all later callers, but it drops an interruption. `PersistedCache` stores even
-  // that, unless its fiber is interrupted itself. `interruptUnsafe` would hide the defect from the other callers.
+  // The failure must not be cached for later callers. A cache keeps a plain defect, but drops an interruption, so the
+  // cause has both. `PersistedCache` stores even that, unless its own fiber is interrupted. So each fiber that may keep
+  // the result is marked as interrupted with this cause. Calling `interruptUnsafe` instead would hide the defect from
+  // the other callers.
   const cause = Cause.combine(Cause.die(defect), Cause.interrupt(fiber.id))
   for (const each of [fiber, ...work.keepers]) (each as FiberInternals)._interruptedCause ??= cause
   return Exit.failCause(cause)
@@ -77,20 +87,25 @@ export const refusingTxRefs = refusingState(() => {
   const defect = new TxRefInTransaction()
   const fiber = Fiber.getCurrent()
   const attempt = fiber && attemptAround(fiber)
-  // An exception becomes a plain defect, which a cache would keep. The interruption replaces it by the refusal.
+  // The exception below becomes a plain defect, which a cache would keep. So in shared work, the fiber is also
+  // interrupted. It then ends with the cause that `refuseSharedWork` has set.
   if (fiber && attempt && refuseSharedWork(fiber, attempt, defect)) fiber.interruptUnsafe(fiber.id)
   throw defect
 })
 
 /**
- * Called when a fiber begins a transaction. If the first caller of a batch is in no transaction, the batch uses the store
- * on its own, also for callers that are in one. That shows only when the batch resumes such a caller.
+ * Called when a fiber begins a transaction, to detect one more wrong case. If the first caller of a batch is in no
+ * transaction, the batch uses the store on its own, even for other callers that are in one. That can be seen only when
+ * the batch resumes such a caller. So this remembers the fiber, and `noteResumed` looks it up.
  */
 export const noteStoreUser = (fiber: AnyFiber): void => {
   if (state.blocked > 0 && !fiber.getRef(IsOutside)) state.storeUsers.add(fiber).add(fiber.cache)
 }
 
-/** A batch has a `cache` of its own, which the fibers that it forks inherit. */
+/**
+ * Whether a fiber, or the batch that it runs, has used the store. The fibers that a batch forks inherit its `cache`
+ * object.
+ */
 const hasUsedStore = (fiber: AnyFiber): boolean =>
   state.storeUsers.has(fiber) || (state.storeUsers.has(fiber.cache) && sharedKindOf(fiber) === "batch")
 

@@ -84,27 +84,31 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
    *
    * A function chooses the schedule for each job: `(value, { id, name }) => schedule`.
    *
-   * The state of a schedule can't be stored. So each process keeps it in memory, and runs one step for each failure. If
-   * a job has failed in other processes before, this process first runs the steps that it has missed (up to 10,000).
-   * These get the last error, and their logs are dropped.
+   * The state of a schedule can't be stored. So each process keeps it in memory, and advances the schedule by one step
+   * for each failure. If a job has failed in other processes before, this process first runs the steps that it has
+   * missed (up to 10,000). The input of these steps is the latest error, and what they log is dropped.
    */
   readonly retry?: Retry<S["Type"]> | undefined
   /**
    * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is a
    * transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
    *
-   * A worker or `process` runs it, and for their clients a server does. If it fails or takes 10 seconds, it runs again
-   * after a backoff of a second to an hour, until it succeeds. Each death costs a commit, and a copy of the job's value.
+   * Any worker or call of `process` may run it. For workers in the clients of a server, the server runs it. If it fails
+   * or takes 10 seconds, it runs again after a backoff of a second to an hour, until it succeeds. Each death costs a
+   * commit, and a copy of the job's value.
    */
   readonly onDead?: DeathHandler<S["Type"], NoInfer<Id> | Transaction> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
   /**
-   * Starts at most `max` jobs within any time of this length, over all processes. A start counts from its take, and the
-   * handler begins a few round trips later. Default: unlimited.
+   * Starts at most `max` jobs within any period of the length `per`, over all processes. A job counts as started when a
+   * worker takes it. Its handler begins a few round trips later. Default: unlimited.
    */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
-  /** How long completed jobs are kept. Default: forever with `maxCompleted`, else one day with `result`, else 0. */
+  /**
+   * How long completed jobs are kept. Default: forever if you set `maxCompleted`, otherwise one day if you set
+   * `result`, otherwise not at all.
+   */
   readonly keepCompleted?: Duration.Input | undefined
   /** How long dead jobs are kept. Default: forever. */
   readonly keepDead?: Duration.Input | undefined

@@ -109,14 +109,19 @@ export interface JobsForClients<A, B> {
     id: RequestId,
     step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, JobTypes.JobLost | StoreError, any>
   ) => Effect.Effect<Option.Option<C>, StoreError, any>
-  /** Rechecks a job that waits for the call of its batch (`recheckBeforeStart.ts`). */
+  /**
+   * Checks again whether a job may still start, after it has waited for the handler call of its batch
+   * (`recheckBeforeStart.ts`).
+   */
   readonly recheck: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
   /**
-   * Waits until the wake key for cancels of the client's session has another version than `seen`. Returns the session's
-   * cancelled runs.
+   * Waits until a run of the client's session is cancelled, and returns the session's cancelled runs. Each cancel
+   * writes a wake key of the session. `seen` is the version of that key that the client has last seen.
    */
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
-  /** Runs the scheduler's rounds (`Maintenance.ts`) for a client's worker, as each local worker does. */
+  /**
+   * Does the work of the scheduler, such as making due jobs ready (`Maintenance.ts`), on behalf of a client's worker.
+   */
   readonly schedule: Effect.Effect<never, StoreError, any>
   /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
   readonly declare: (
@@ -206,8 +211,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
-      // This does not complete by `end`, which would record a result that can't be stored as a failure of the run, and
-      // the client would see a success.
+      // This calls `#complete` directly. If the result can't be stored, the client must get that error. Recording it as
+      // a failure of the run, as `#completeOrFail` does, would show the client a success.
       acknowledge: (id, result) => leases.acknowledge(id, result, (job) => this.#complete(job, result)),
       recheck: (id, waitedMillis) =>
         Effect.map(
@@ -295,8 +300,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   }
 
   /**
-   * Relays the inbox before a run ends, if SQL has added a job with the same id. While the run is active, that job is
-   * queued to run after it. If the run had ended in a retry, that job could be dropped as a duplicate.
+   * Relays the inbox before a run ends, if SQL has added a job with the same id. The order matters. While the run is
+   * active, that job is queued to run after it. If it were relayed after the run had ended in a retry, it could be
+   * dropped as a duplicate. A generated id needs no such check.
    */
   #catchUpBeforeEnd(tx: TxView, { id, key }: ActiveJob<A>): void {
     if (firstPosition(id) === undefined) this.catchUp.before(tx, () => tx.prefetch([key], []), { id })
@@ -310,6 +316,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
    */
   #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
+      // `job.entry` is the job's cell as the take has returned it. This operation may change that cell, so forget it.
       job.entry = undefined
       // Checking the inbox costs a round trip here. So it is skipped unless this process has relayed a row of this
       // queue.
@@ -363,15 +370,18 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         this.#catchUpBeforeEnd(tx, job)
         isFailure = false
         const stored = cells.jobWithKey(tx, job.key)
-        // A new epoch, as after a move, fails the handler's calls. That is no attempt, and the session's cleanup returns the job.
+        // After a new epoch, as after a move, the handler's calls fail through no fault of the job. So this counts as
+        // no attempt, and the session's cleanup requeues the job.
         if (stored === undefined || job.session.isOutdated()) return false
         isFailure = !isDecided(stored.record)
         isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff, triedBy)
         return true
       })
       // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
-      // whether they are failures: a handler that was interrupted may have been cancelled, the transaction of a
-      // `postpone` may have failed, and a result that was refused may not be needed.
+      // whether they are failures. They are logged here:
+      // - The handler was interrupted, which is no failure if the job was cancelled.
+      // - The handler has called `postpone`, but the transaction of that call may have failed.
+      // - The store has refused the result, but the result may not be needed.
       const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
       if (isFailure) job.refusal = refusal
       if (isFailure && (isByItself || job.isPostponed || refusal !== undefined))
@@ -429,7 +439,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         )
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
-      // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.
+      // A worker has only one round in flight. So if several handler calls may run at once, two workers feed them, each
+      // with half of the capacity. The store then commits the round of one while this process runs the jobs of the
+      // other.
       const { limits, slots } = batches
       const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
       return limits.calls === 1 ? work : Effect.raceFirst(work, work)
@@ -518,6 +530,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly failures = (id: string) =>
     this.#base.operation("failures", (tx) => {
+      // Called only because it throws for an invalid id.
       this.#queue.ids.encode(this.#cells.jobs, id)
       return this.#cells.failures.list(tx, id).map((stored) => failureOf(tx, id, stored, this.#settings.error))
     })
@@ -570,6 +583,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (job === undefined) return deleteRowsAt(tx, this.name, id, rows)
       noteValueRemoval(this.#queue, tx, id)
       this.#cells.remove(tx, job)
+      // A `used` record is no job any more. It only keeps an id taken, or a result stored.
       return deleteRowsAt(tx, this.name, id, rows) || job.record.state !== "used"
     })
 

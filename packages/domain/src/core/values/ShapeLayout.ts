@@ -70,7 +70,10 @@ export class Layouts {
     )
   }
 
-  /** A client can send a shape that encodes to itself. A loop would never end then, and this throws. */
+  /**
+   * Returns the shape that is written after all transformations. This uses recursion on purpose. A client can send a
+   * shape that encodes to itself, and a loop would never end on that, whereas the recursion throws.
+   */
   private lastEncoding(given: Shape): Shape {
     const shape = this.resolve(given)
     return shape.t === "coded" ? this.lastEncoding(shape.encoded) : shape
@@ -82,7 +85,10 @@ export class Layouts {
     return kinds.size === 1 ? primitiveKinds.find((kind) => kinds.has(kind)) : undefined
   }
 
-  /** What the Schema encodes to. Only `SchemaBinary` goes on to convert declared types. */
+  /**
+   * The members that the Schema encodes to. Unlike `stored`, this does not go on to the stored form of a declared type,
+   * because only `SchemaBinary` makes that conversion, not the Schema.
+   */
   private encodedMembers(shape: Shape, seen = new Set<Shape>()): ReadonlyArray<Shape> {
     return this.flatten(shape, seen).flatMap((member) =>
       member.t === "union" ? [] : member.t === "coded" ? this.encodedMembers(member.encoded, seen) : [member]
@@ -129,7 +135,8 @@ export class Layouts {
   /** Whether a value of one member may be taken for a value of another. */
   hasOverlap(union: Shape): boolean {
     const stored = this.stored(union)
-    // A `Map` is stored as an array, but a record accepts it before it is encoded.
+    // Also compare the members as the application gives them. For example, a `Map` is stored as an array, but a record
+    // in the same union accepts the `Map` itself before it is encoded.
     const given = this.members(union).flatMap((member) => (member.t === "coded" ? this.members(member.type) : [member]))
     const declared = given.filter(({ t }) => t === "declared")
     if (given.some((first) => first.t === "struct" && declared.some((other) => this.mayAccept(first, other))))
@@ -147,7 +154,10 @@ export class Layouts {
  */
 export type ElementLayout = "slots" | "numbers" | "shared strings" | "rows" | "wide rows"
 
-/** To a struct's Schema, an `Option` or a `Date` is an object like any other. These are their fields and tags. */
+/**
+ * The Schema of a struct can accept an `Option` or a `Date` like any other object, if it asks only for fields that such
+ * a value has. These are the names of the fields and the tags of the built-in types.
+ */
 const builtInFields = /^(_tag|value|success|failure|cause|reasons|error|defect|length|scale|zone|epochMilliseconds)$/
 const builtInTags = /^"(Some|None|Success|Failure|Utc|Zoned|Fail|Die|Interrupt)"$/
 

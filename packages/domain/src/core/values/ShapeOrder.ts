@@ -52,14 +52,19 @@ export interface Line {
  */
 export const isPast = ({ number, shape }: Numbered, { from, results }: Line): boolean => {
   // A higher schema number usually means a later shape. But numbers follow the order of first writes, so an old shape
-  // can have a higher number than its result. Known sources of the result therefore don't count as later.
+  // can have a higher number than the shape that it is migrated to. So a shape does not count as later if some
+  // migration is known to convert from it to this result.
   const hasWidened = (to: Result) => number > to.number && !to.sources.some((source) => isSame(shape, source))
   return (
     results.some((to) => fits(to.shape, shape) && (fits(shape, to.shape) || hasWidened(to))) && !isSame(shape, from)
   )
 }
 
-/** Joins the steps with the same `from`: each release that carries a migration records a step of its own. */
+/**
+ * Returns one line for each `from` of the recorded steps. Several steps may have the same `from`, because each release
+ * that carries a migration records a step of its own. A line also gets the results of the migrations that follow it:
+ * with A to B and B to C, the line from A has the results B and C. A migration back to A is not followed.
+ */
 export const linesOf = (steps: ReadonlyArray<Step>): ReadonlyArray<Line> => {
   const direct: Array<{ readonly from: Shape; readonly results: Array<Result> }> = []
   for (const { from, to } of steps) {
@@ -78,8 +83,8 @@ export const linesOf = (steps: ReadonlyArray<Step>): ReadonlyArray<Line> => {
 }
 
 /**
- * Returns the `from` of a line with a schema number. Its own number is not recorded, so it gets that of the line's
- * first result, which is no older.
+ * Returns the `from` of a line with a schema number. The store does not record that number, so this uses the lowest
+ * number among the line's results, which is not older than `from`.
  */
 const startOf = ({ from, results }: Line): Numbered => ({
   shape: from,

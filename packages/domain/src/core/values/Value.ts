@@ -28,8 +28,9 @@ const metadataMark = -1
 export class Value {
   declare private encoded: Uint8Array | undefined
   /**
-   * If the bytes were not given: the schema number, plus 65,536 times the number of bytes of an object. Otherwise it
-   * may be `metadataMark`. A field for that would make each value larger.
+   * Packs several things into one number, because each further field would make every value larger:
+   * - If the value was made without bytes: the schema number, plus 65,536 times the size if the value is an object.
+   * - If it was made from bytes: `metadataMark` once `cache` has been told that they have metadata.
    */
   declare private header: number
   /** The codec that made `decoded`, or `undefined` if nothing is cached. Compare it by identity. */
@@ -57,7 +58,8 @@ export class Value {
   }
 
   /**
-   * `false` if the value is known to have no metadata. A read then need not touch the bytes, which saves a cache miss.
+   * `false` if the value is known to have no metadata. A read then need not touch the bytes, which saves a miss in the
+   * CPU's cache.
    */
   get mayHaveMetadata(): boolean {
     return this.codec === undefined || this.header === metadataMark
@@ -94,7 +96,10 @@ export class Value {
     return { text: this.decoded, schema: this.header }
   }
 
-  /** Copies the bytes into `target`. Those of a struct are not kept, because encoding it again costs less than an array. */
+  /**
+   * Copies the bytes into `target`. A struct that has no bytes yet is encoded directly into `target`, and the bytes are
+   * not kept. Encoding it again later costs less than allocating an array.
+   */
   copyTo(target: Uint8Array, at: number): void {
     const late =
       this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LateEncoder) : undefined

@@ -18,7 +18,7 @@ const flags = timedFlag | deliveredFlag | failedFlag
 const timedBytes = 8
 /** Bytes that the number of deliveries adds to a value. */
 export const deliveredBytes = 4
-/** Both counts stay at their greatest value. */
+/** The greatest counts that can be stored. A count that reaches its maximum stays there. */
 const maxDeliveries = 2 ** 28 - 1
 const maxInterruptions = 15
 const lengthBytes = 2
@@ -28,7 +28,9 @@ const maxFailureCharacters = 500
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
-/** Each read of a value looks at its expiry time, and a new view would cost more than copying that. */
+/**
+ * A shared buffer for `expiryOf`, which runs at each read of a value. Copying 8 bytes is cheaper than a new `DataView`.
+ */
 const scratch = new DataView(new ArrayBuffer(timedBytes))
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)

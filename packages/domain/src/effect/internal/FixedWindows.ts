@@ -25,7 +25,9 @@ import { withVersion } from "../../transaction/run/withVersion.ts"
 interface StoredWindow extends Period {
   /** When the window was written, by the fastest clock that has used this limit. */
   readonly atMillis?: number
-  /** The tokens that a counter can't hold, such as half a token. */
+  /**
+   * The window's tokens, if their number is not a safe integer, such as 2.5. A counter can't hold that, and then has 0.
+   */
   readonly rest?: number | undefined
 }
 
@@ -33,7 +35,10 @@ type Answer = readonly [tokens: number, leftMillis: number]
 
 interface Limit {
   readonly counter: Counter<StoredWindow>
-  /** The end of the last window that this process has found full. A flood of refused requests then writes nothing. */
+  /**
+   * The end of the last window that this process has found full. Until then, its requests read the window instead of
+   * adding to it. So a flood of refused requests writes nothing.
+   */
   fullUntilMillis: number
 }
 
@@ -44,7 +49,7 @@ interface Counted {
   readonly nowMillis: number
 }
 
-/** A request that has its answer without a sum. */
+/** A request that has got its answer from what it has read, and needs no sum from the commit's reply. */
 interface Answered {
   readonly limit: Limit
   readonly answer: Answer
@@ -77,8 +82,9 @@ export class FixedWindows {
           return Effect.succeed(answer)
         }
         if (sums !== undefined) return this.admitOrRefund(value, (value.window.rest ?? 0) + sums[0]!, request)
-        // The reply to a commit that was sent twice lacks the sum. The present sum is no lower, so it admits no more. Another
-        // request may have changed the window since, so the window is read again, too.
+        // The reply to a commit that was sent twice lacks the sum. So read the present sum instead. It includes later
+        // requests, so it errs on the side of refusing. Another request may have changed the window since, so the
+        // window is read again, too.
         const presentSum = this.base.operation("count", (tx) => {
           const present = this.sameWindow(tx, value)
           return present && (present.rest ?? 0) + tx.counter(value.limit.counter.count)
@@ -91,7 +97,10 @@ export class FixedWindows {
     )
   }
 
-  /** The same without the counter's shortcut, which needs the reply to a commit. So it can join a transaction. */
+  /**
+   * Like `take`, but always reads the counter. `take` gets the sum from the reply to its own commit, and so can't join
+   * a transaction. This can.
+   */
   takeByReading(name: string, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
     return this.base.operation("take", (tx) => this.read(tx, this.limitOf(name), request).answer)
   }
@@ -107,14 +116,17 @@ export class FixedWindows {
     if (known !== undefined && isOpen(known.period, knownNowMillis, request)) assume(tx, counter.period, known.cell)
     const window = this.cells.periodOf(tx, counter)
     const nowMillis = nowMillisAfter(tx, count, window?.atMillis)
-    // The counter of a window that is over is of no use, and was not fetched.
+    // There is no open window, so begin a new one. The old count doesn't matter, and need not be read.
     if (window === undefined || !isOpen(window, nowMillis, request))
       return this.write(tx, limit, takeFromWindow(undefined, nowMillis, request), nowMillis)
     tx.add(count, 1)
     return { limit, window, nowMillis }
   }
 
-  /** `tokens` includes the token of this request. */
+  /**
+   * Decides about a request that has already added its token. `tokens` is the window's sum, including that token. If
+   * that is over the limit, the token is subtracted again.
+   */
   private admitOrRefund(
     counted: Counted,
     tokens: number,

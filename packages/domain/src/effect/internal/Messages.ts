@@ -81,7 +81,10 @@ export class Messages {
     )
   }
 
-  /** The reply after which the sender of a duplicate goes on. */
+  /**
+   * Returns the last reply that the sender of a duplicate request counts as received. That is the exit if all chunks
+   * are acknowledged, and otherwise the last acknowledged chunk.
+   */
   private lastReceived(id: bigint, request: StoredRequest) {
     return request.exit !== null && request.acknowledged === request.chunks
       ? Effect.succeedSome(request.exit)
@@ -173,7 +176,10 @@ export class Messages {
 
   // Replies ----------------------------------------------------------------------------------------------------------
 
-  /** The first exit is final, and so is each chunk. Only the process that holds the shard can save them. */
+  /**
+   * Saves a chunk or the exit of a request. A saved reply is final: saving it again does nothing, and another reply in
+   * its place fails with `NotStored`. Only the process that holds the request's shard can save replies.
+   */
   saveReply(reply: Reply.Encoded) {
     const id = BigInt(reply.requestId)
     const stored = { id: reply.id, json: JSON.stringify(reply) }
@@ -187,7 +193,8 @@ export class Messages {
           return yield* notStored(reply, why)
         }
         if (reply._tag === "WithExit") {
-          // Any process can restart the request from now on.
+          // Once the request has its exit, any process can restart it. It must then be delivered again, so this process
+          // forgets that it has delivered it.
           yield* Tx.onCommit(Effect.sync(() => this.delivered.delete(reply.requestId)))
           return Requests.withExit(request, stored)
         }
@@ -197,6 +204,7 @@ export class Messages {
     )
   }
 
+  /** Restarts a request by deleting its replies. With `expected`, does so only if its last reply has that id. */
   clearReplies(id: bigint, expected: bigint | undefined) {
     return this.mailbox.change(id, (request) =>
       Effect.gen({ self: this }, function* () {

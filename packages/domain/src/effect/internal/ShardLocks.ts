@@ -18,7 +18,7 @@ import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { existingSessions, type RunnerSessions } from "./RunnerSessions.ts"
 
-/** Different numbers that a snowflake id can have for its machine. */
+/** How many machine numbers there are. The ids of messages (snowflake ids) contain the number of their machine. */
 const maxMachines = 1_024
 
 export const Registered = Schema.Struct({
@@ -90,7 +90,7 @@ export class ShardLocks {
         Effect.gen({ self: this }, function* () {
           const holders = new Map(yield* this.shards.entries())
           const alive = yield* existingSessions([...holders.values(), session])
-          // The next call opens another session.
+          // Our session has ended, so we get no shard. The next call opens another session.
           if (!alive.has(session)) return []
           const isFree = (holder: string | undefined) =>
             holder === undefined || holder === session || !alive.has(holder)
@@ -136,7 +136,8 @@ export class ShardLocks {
 
   /** The methods for `RunnerStorage.makeEncoded`. */
   toRunnerStorage(store: Store.Shape): RunnerStorage.Encoded {
-    // Effect may call them within the transaction of a message. They must not be undone with that.
+    // Effect may call these methods within the transaction of a message. They commit on their own, so that they are not
+    // undone if that transaction fails.
     const run = <A>(self: StoreEffect<A>) =>
       withOwnCommits("The storage of runners", Effect.provideService(self, Store, store)).pipe(
         Effect.mapError((cause) => new ClusterError.PersistenceError({ cause }))

@@ -81,10 +81,12 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
   )
   if (saved.setback !== undefined) {
     const { cause } = saved.setback
-    // The activity has caught the bailout by which Weft ends an attempt. That bailout is no result, so it is raised again.
+    // The activity has caught the bailout by which Weft ends an attempt, and has made a response of it. That is no real
+    // result, so the bailout is raised again.
     if (cause !== undefined && isBailout(cause)) return yield* Effect.failCause(cause)
-    // An activity that suspends runs again from its start, and then sends its messages again. Only its timers must stay,
-    // because they wake it.
+    // The nested transaction is undone, so save the response again. A suspended activity also needs its timers saved
+    // again, because they wake it. Its other messages are not needed: it runs again from its start, and sends them
+    // anew.
     const steps = [...(cause === undefined ? saved.timers : []), saved.reply!]
     yield* Effect.provideService(Effect.orDie(Effect.all(steps)), AfterCommit, (later = []))
   }
@@ -92,9 +94,11 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
 })
 
 /**
- * Effect makes a handler's transaction uninterruptible, so a wait for a change would keep the runner from shutting down.
- * After a plain interruption, Effect would store the bailout that began the wait as the response. After a defect, Effect
- * leaves the request for the next run of the entity.
+ * Makes a transaction's wait for a change (`Tx.retry`) interruptible. Effect runs a handler's transaction
+ * uninterruptibly, so such a wait would otherwise keep the runner from shutting down.
+ *
+ * An interruption of the wait becomes a defect. After a plain interruption, Effect would store the bailout that began
+ * the wait as the response. After a defect, it leaves the request for the next run of the entity.
  */
 const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>
   _tag !== "Wait"
@@ -107,7 +111,8 @@ const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>
 
 /** Makes a storage whose `withTransaction` runs transactions of the store. */
 export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.Shape) => {
-  // If Effect can't encode a handler's result, it saves a defect instead. The caller gets that, so nothing may be written.
+  // If Effect can't encode a handler's result, it saves a defect instead. The caller then sees a failure, so the
+  // handler's writes must be undone, too.
   const saveReply: typeof encoded.saveReply = (reply) =>
     CurrentSaved.use((saved) => {
       if (saved !== undefined && reply._tag === "WithExit" && reply.exit._tag === "Failure")
@@ -140,8 +145,9 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
         Effect.provideService(Store, store),
         Effect.catchIf(StoreError.is, Effect.die)
       )
-      // It needs what the handler needs but the scope, and fails as the handler does.
+      // The cast is right: the transaction needs the handler's services except the scope, and has the handler's errors.
       return Effect.flatMap(committed as Effect.Effect<{ value: A; later: Array<Step> }, E, R>, ({ later, value }) => {
+        // Send the notifications now, unless another `withTransaction` is around this one. That one then sends them.
         const done = Effect.orDie(Effect.all(later, { discard: true }))
         return Effect.as(outer === undefined ? done : Effect.sync(() => void outer.push(...later)), value)
       })
