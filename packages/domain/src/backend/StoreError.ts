@@ -208,7 +208,8 @@ export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("Schema
   collection: Schema.String,
   /**
    * - `Dropped`: the collection that this process has opened is gone, or is being removed.
-   * - `Outdated`: a client and its server declare the collection, function or query differently. Either may be the older.
+   * - `Outdated`: a client and its server declare the collection, function or query differently. Either may be the
+   *   older.
    */
   code: Schema.optionalKey(Schema.Literals(["Dropped", "Outdated"]))
 }) {
@@ -220,7 +221,9 @@ export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("Schema
   }
 }
 
-/** Another entry has the same key in a unique index, or a lookup has found several with that key. Nothing was written. */
+/**
+ * Another entry has the same key in a unique index, or a lookup has found several with that key. Nothing was written.
+ */
 export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
   message: Schema.String,
   index: Schema.String,
@@ -283,8 +286,8 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
   }
 
   /**
-   * Whether the failure can pass by itself: it is retryable, or a commit got no response. Retry by this only if the call
-   * is idempotent.
+   * Whether the failure can pass by itself: it is retryable, or a commit got no response. Retry by this only if the
+   * call is idempotent.
    */
   get isOutage(): boolean {
     return this.reason.isRetryable || this.reason._tag === "CommitUnknown"

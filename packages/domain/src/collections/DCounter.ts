@@ -1,5 +1,6 @@
 /**
- * `DCounter`: a whole number in a store that many transactions can add to without conflicts. `byKey` makes one for each key.
+ * `DCounter`: a whole number in a store that many transactions can add to without conflicts. `byKey` makes one for each
+ * key.
  *
  * Conflicts: `add`, `increment` and `decrement` read nothing, so they never conflict with each other. They do conflict
  * with transactions that read the counter. Cost: one cell. A result outside the safe integers fails with

@@ -164,8 +164,8 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly value: S & Check<S>
   readonly store?: StoreKey<Id> | undefined
   /**
-   * How long an element lives after it was added. Default: forever. A change applies to those that are added from then on. The
-   * others keep their expiry time, or stay without one.
+   * How long an element lives after it was added. Default: forever. A change applies to those that are added from then
+   * on. The others keep their expiry time, or stay without one.
    */
   readonly timeToLive?: Duration.Input | undefined
 }

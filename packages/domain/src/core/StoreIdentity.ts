@@ -2,8 +2,8 @@
  * Decides whether a store is the one that a process has seen, and whether it still has what the process has seen. Pure.
  * docs/internals/HISTORY.md has the whole picture.
  *
- * Each *place* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a restore
- * into an empty store, takes the identity to another place, in the cell `originKey`.
+ * Each *place* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a
+ * restore into an empty store, takes the identity to another place, in the cell `originKey`.
  */
 import type { Cell } from "./commits/Commit.ts"
 import { epochOf, type Version } from "./commits/Version.ts"

@@ -1,9 +1,9 @@
 /**
  * Runs this process's share of the cleanup in one store. docs/internals/CLEANUP.md has the whole picture.
  *
- * A *chore* is cleanup that goes in bounded steps, such as the removal of a collection's expired values. Any process may
- * run a step at any time. This process runs a chore when it is due, and when the store closes. It forgets a chore once
- * no further time is scheduled for it.
+ * A *chore* is cleanup that goes in bounded steps, such as the removal of a collection's expired values. Any process
+ * may run a step at any time. This process runs a chore when it is due, and when the store closes. It forgets a chore
+ * once no further time is scheduled for it.
  */
 import type * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -200,7 +200,9 @@ export class DueWork {
     })
   }
 
-  /** Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up. */
+  /**
+   * Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up.
+   */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { backend, clock, grace } = this.engine
     // A `TestClock` stands still while a store closes, so no time limit would end a wait.

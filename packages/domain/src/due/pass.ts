@@ -1,6 +1,6 @@
 /**
- * Removes expired items whose index cells this process can't compute. A *pass* first removes the items, and then searches
- * the indexes for cells whose item is gone. Readers skip such cells meanwhile.
+ * Removes expired items whose index cells this process can't compute. A *pass* first removes the items, and then
+ * searches the indexes for cells whose item is gone. Readers skip such cells meanwhile.
  *
  * A pass may be spread over many short-lived processes, so its position is stored, in the cell `(name, null, "pass")`.
  * A pass is slow. So it skips items that have only just expired, and leaves them to the processes that have the

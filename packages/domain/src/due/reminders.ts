@@ -121,7 +121,9 @@ const handleSome = Effect.fnUntraced(function* (store: StoreKey<any>) {
   return next
 })
 
-/** The chore that handles the due reminders of all processes. It runs again at the next one that this process has set. */
+/**
+ * The chore that handles the due reminders of all processes. It runs again at the next one that this process has set.
+ */
 export const handlingReminders = (store: StoreKey<any>): Chore => ({
   key: shared.reminders,
   store,

@@ -210,7 +210,7 @@ const take = (
         isTaken = true
         const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
         const completeAndNote = Effect.andThen(complete(), noteCompleted)
-        // Let the code that handles the item complete the job within its own transaction.
+        // The workflow engine looks this up, to complete the job in the same commit that stores the item's result.
         if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         const commit = (how: "done" | "cutOff") =>

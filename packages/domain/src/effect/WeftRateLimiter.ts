@@ -5,10 +5,11 @@
  * const layer = RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()))
  * ```
  *
- * The store's clock decides when a window ends. If the store has none, each limit follows the fastest clock that uses it.
+ * The store's clock decides when a window ends. If the store has none, each limit follows the fastest clock that uses
+ * it.
  *
- * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests read
- * the state of their key and write it back, so they conflict with each other.
+ * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests
+ * read the state of their key and write it back, so they conflict with each other.
  *
  * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails. `Tx.explain` takes none.
  */

@@ -17,7 +17,9 @@ import { type AnyFiber, type FiberInternals, isInterruptible } from "./fibers.ts
 export type AnyExit = Exit.Exit<unknown, unknown>
 export type Finalizer = (exit: AnyExit) => Effect.Effect<unknown>
 
-/** The frame of one call of `withCompensation`. `payload` gets the value of its effect, and registers the compensation. */
+/**
+ * The frame of one call of `withCompensation`. `payload` gets the value of its effect, and registers the compensation.
+ */
 export interface Frame {
   payload: (value: unknown) => Effect.Effect<void, never, WorkflowInstance>
 }

@@ -1,10 +1,12 @@
 /**
  * Refuses a wait for a change (`Tx.retry`, a `take`) that races with something else than the store.
  *
- * Such a wait does not block its fiber. It ends the fiber with a bailout, and the transaction waits after its whole body
- * has ended. That suits `Effect.race(a.take, b.take)`, but two other programs would hang:
- * - In `Effect.timeout` and `Effect.raceFirst`, the bailout decides the race. So the timer is gone when the wait begins.
- * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes it.
+ * Such a wait does not block its fiber. It ends the fiber with a bailout, and the transaction waits after its whole
+ * body has ended. That suits `Effect.race(a.take, b.take)`, but two other programs would hang:
+ * - In `Effect.timeout` and `Effect.raceFirst`, the bailout decides the race. So the timer is gone when the wait
+ *   begins.
+ * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes
+ *   it.
  *
  * The alternative is to keep the attempt open during the wait. But that would hold its snapshot and its SQL
  * transaction, and each conflict would restart the timer. The option `timeout` of a transaction has neither problem, so

@@ -1,7 +1,7 @@
 /**
  * Keeps *shared work* out of transactions: the lookup of a cache, the acquisition of a shared resource, and a batch of
- * requests. Effect runs these with the services of their first caller, and so in that caller's transaction. Other callers
- * would get values that were never committed, and their reads and writes would count for the wrong transaction.
+ * requests. Effect runs these with the services of their first caller, and so in that caller's transaction. Other
+ * callers would get values that were never committed, and their reads and writes would count for the wrong transaction.
  *
  * Running such work outside the transaction by default would also be wrong without an error: a body that writes what it
  * has read through a cache would lose updates. So the transaction is refused, and the user chooses.

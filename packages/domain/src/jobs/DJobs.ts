@@ -90,8 +90,8 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
    */
   readonly retry?: Retry<S["Type"]> | undefined
   /**
-   * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is a
-   * transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
+   * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is
+   * a transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
    *
    * Any worker or call of `process` may run it. For workers in the clients of a server, the server runs it. If it fails
    * or takes 10 seconds, it runs again after a backoff of a second to an hour, until it succeeds. Each death costs a
@@ -115,13 +115,15 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
   /** How long cancelled jobs are kept. Default: one day. */
   readonly keepCancelled?: Duration.Input | undefined
   /**
-   * How many completed, dead and cancelled jobs are kept. A worker removes the oldest ones beyond that within a quarter of
-   * its lease, and `process` within a minute. Default: unlimited.
+   * How many completed, dead and cancelled jobs are kept. A worker removes the oldest ones beyond that within a quarter
+   * of its lease, and `process` within a minute. Default: unlimited.
    */
   readonly maxCompleted?: number | undefined
   readonly maxDead?: number | undefined
   readonly maxCancelled?: number | undefined
-  /** How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited. */
+  /**
+   * How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited.
+   */
   readonly timeout?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
   /** Convert the results, errors and checkpoints of earlier Schemas, as `migrations` does for values. */

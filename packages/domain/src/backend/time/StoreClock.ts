@@ -28,8 +28,8 @@ const maxAgeMillis = 600_000
 export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
 
 /**
- * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it takes a
- * `mark`, and it passes the time in the response to `observe`. The store must have had one response before it opens.
+ * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it takes
+ * a `mark`, and it passes the time in the response to `observe`. The store must have had one response before it opens.
  *
  * The estimate is an offset from the monotonic clock, so a jump of the process's own wall clock does not move it.
  */

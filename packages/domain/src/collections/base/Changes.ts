@@ -36,8 +36,8 @@ export interface Position {
 
 export interface Options {
   /**
-   * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index` and
-   * `origin` of the last change that you handled. The `version` alone would skip other changes of the same commit.
+   * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index`
+   * and `origin` of the last change that you handled. The `version` alone would skip other changes of the same commit.
    *
    * On a remote store, it takes a round trip to find out what "now" is. `Changes.listen` waits for that.
    */
@@ -54,7 +54,9 @@ interface Base<out K> {
   readonly origin: CommitId
   /** Whether this process's store made the commit. */
   readonly isLocal: boolean
-  /** Present if `Migrations.migrate` made the commit. It has only rewritten what was there, so no user has changed it. */
+  /**
+   * Present if `Migrations.migrate` made the commit. It has only rewritten what was there, so no user has changed it.
+   */
   readonly isMigration?: true
   /** The store's time as the writer knew it, in milliseconds since 1970. For information only. */
   readonly atMillis: number

@@ -1,6 +1,7 @@
 /**
  * The base of all collections, such as `DMap` and `DQueue`. It has the collection's name, the prefixes of its keys, its
- * registered schema, and the rules for values that expire. `values` encodes and decodes. Each kind adds its own methods.
+ * registered schema, and the rules for values that expire. `values` encodes and decodes. Each kind adds its own
+ * methods.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -131,7 +132,9 @@ export interface CollectionOptions<A> {
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
   readonly migrates?: Migrates | undefined
   readonly part?: RegistrationOptions["part"]
-  /** The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and `part`. */
+  /**
+   * The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and `part`.
+   */
   readonly parts?: ReadonlyArray<Collection<any>> | undefined
 }
 
@@ -297,8 +300,9 @@ export class Collection<A> {
 
   /**
    * Writes an item of a map or set. `stored` is the current value of its cell, expired or not. An item with an expiry
-   * time also has a cell in the expiry index, which is ordered by that time. Writers add to the counter of items without
-   * reading it, so writers of different keys don't conflict. A call that writes many items may bring its own `beforeChange`.
+   * time also has a cell in the expiry index, which is ordered by that time. Writers add to the counter of items
+   * without reading it, so writers of different keys don't conflict. A call that writes many items may bring its own
+   * `beforeChange`.
    */
   write(
     tx: TxView,

@@ -3,11 +3,12 @@
  *
  * Reading a large snapshot takes longer than a busy store remembers its commits. So the follower receives changes from
  * the first page on, and never stops receiving for long:
- * 1. It reads the pages, each at whatever version the store has. Meanwhile it keeps the newest cell of each changed key.
+ * 1. It reads the pages, each at whatever version the store has. Meanwhile it keeps the newest cell of each changed
+ *    key.
  * 2. When the changes have reached the version of the last page, these cells replace those of the pages. The result is
  *    the content at that version. So the snapshot needs no more memory than the range, however much others write.
- * 3. Later changes wait in a queue while the consumer handles the snapshot. The queue has as many places as the snapshot
- *    has entries. If the consumer is further behind, a new snapshot is cheaper.
+ * 3. Later changes wait in a queue while the consumer handles the snapshot. The queue has as many places as the
+ *    snapshot has entries. If the consumer is further behind, a new snapshot is cheaper.
  */
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
@@ -132,7 +133,9 @@ class Follower<K, V> {
       )
   }
 
-  /** Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended. */
+  /**
+   * Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended.
+   */
   private next(queue: Queue.Dequeue<StoredChange, any>, copy: FollowedCopy<K, V>) {
     const { backend } = this.engine
     type Elements = readonly [Followed<K, V>, ...Array<Followed<K, V>>]
@@ -218,7 +221,10 @@ const joined = <A>(parts: ReadonlyArray<ReadonlyArray<A>>): ReadonlyArray<A> => 
   return all
 }
 
-/** Yields `rows` without the `changed` keys, together with `newRows`, in parts. Both lists and the result are in key order. */
+/**
+ * Yields `rows` without the `changed` keys, together with `newRows`, in parts. Both lists and the result are in key
+ * order.
+ */
 function* mergedParts<R extends { readonly at: Key }>(
   rows: ReadonlyArray<R>,
   changed: ReadonlyMap<Key, unknown>,

@@ -54,7 +54,10 @@ const atomically = <A>(
   )
 }
 
-/** Makes a call on a list of arguments, such as `setMany`. `run` gets each page of them, and returns its results, if any. */
+/**
+ * Makes a call on a list of arguments, such as `setMany`. `run` gets each page of them, and returns its results, if
+ * any.
+ */
 export const forPages = <A, B>(
   base: Collection<any>,
   label: string,

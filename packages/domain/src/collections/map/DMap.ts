@@ -13,8 +13,8 @@
  *
  * Time to live: the store's clock decides when an entry expires. If the store has none, each process uses its own.
  * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
- * open soon deletes the item, and `changes` reports it as `Evicted`. A transaction that finds the item expired, and writes
- * anything, deletes it in its own commit. So it conflicts with one that renews the item.
+ * open soon deletes the item, and `changes` reports it as `Evicted`. A transaction that finds the item expired, and
+ * writes anything, deletes it in its own commit. So it conflicts with one that renews the item.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -190,8 +190,8 @@ export interface IndexedOptions<
  * `InvalidInput`.
  *
  * **Changes.** The store records how each index was built. It is built anew if you change its `fields`, `key`, `unique`
- * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
- * So does deleting a migration.
+ * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps
+ * it. So does deleting a migration.
  *
  * **Builds.** The first use of the map starts the build of its new indexes. One process builds in the background, and
  * another goes on if that one dies. Reads of the index wait for the build. Writes wait only if the index is unique, or
@@ -280,8 +280,8 @@ const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, St
 }
 
 /**
- * Lists the indexes and totals that the store has for a map, also those that only other processes declare. It only reads, and joins
- * no transaction. Fails with `InvalidInput` for a map that you use over RPC.
+ * Lists the indexes and totals that the store has for a map, also those that only other processes declare. It only
+ * reads, and joins no transaction. Fails with `InvalidInput` for a map that you use over RPC.
  *
  * - Conflicts: none.
  * - Cost: reads the list of indexes and the state of each.
@@ -290,11 +290,12 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
   Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.list)
 
 /**
- * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them. Until then, each
- * of them keeps its cells and costs every write up to two more cells.
+ * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them.
+ * Until then, each of them keeps its cells and costs every write up to two more cells.
  *
- * It removes 1,024 cells per transaction, and can't run inside one. If it is interrupted, call it again. A process that still
- * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.
+ * It removes 1,024 cells per transaction, and can't run inside one. If it is interrupted, call it again. A process that
+ * still declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use
+ * over RPC.
  *
  * - Conflicts: a step that changes the list of indexes makes running writes of the map run again.
  * - Cost: deletes every cell of these indexes.

@@ -137,8 +137,8 @@ export class IndexCells<K, V> {
    */
   mismatch: StoreError | undefined = undefined
   /**
-   * How many entries are known to fit this process's code (`indexVerification.ts`). With `none`, this process neither reads
-   * nor updates the cells.
+   * How many entries are known to fit this process's code (`indexVerification.ts`). With `none`, this process neither
+   * reads nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
   /** A read calls this when it finds stale flags, which slow it down. `MapIndexes` then removes the stale cells. */
@@ -207,8 +207,8 @@ export class IndexCells<K, V> {
       const hinted = isNew ? undefined : this.hints.cellsOf(tx, cellKey)
       return hinted === undefined ? Result.fail(entry.failure) : Result.succeed(hinted)
     }
-    // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit also
-    // holds in a unique index, because the entry may become a duplicate.
+    // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit
+    // also holds in a unique index, because the entry may become a duplicate.
     const maxLength = limitsOf(tx).keyBytes
     let length: number
     try {
@@ -488,7 +488,9 @@ export class IndexCells<K, V> {
 
   // Records ----------------------------------------------------------------------------------------------------------
 
-  /** Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order. */
+  /**
+   * Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order.
+   */
   recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
     // `join` makes a flat string, which sorts faster and keeps nothing of the entry in memory.
     return Array.from(cells, (cell) => [cell, entrySuffix].join(""))
@@ -632,8 +634,9 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns the index cells of a range that fit their entries, with these entries, up to the range's limit. Leaves out the
-   * entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale because `of` has changed.
+   * Returns the index cells of a range that fit their entries, with these entries, up to the range's limit. Leaves out
+   * the entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale because
+   * `of` has changed.
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
     const statusOf = (row: Row) => (skipped?.has(row.cellKey) === true ? "hidden" : this.statusOf(tx, row))
@@ -719,7 +722,10 @@ export class IndexCells<K, V> {
     for (const { key } of stale) tx.delete(key)
   }
 
-  /** Returns the suffixes of those stale cells that have no stale flag. By the invariant, a different `of` has written them. */
+  /**
+   * Returns the suffixes of those stale cells that have no stale flag. By the invariant, a different `of` has written
+   * them.
+   */
   private unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
     const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
     tx.prefetch(staleFlags, [])

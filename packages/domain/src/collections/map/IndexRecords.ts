@@ -5,10 +5,12 @@
  * generations, side by side. No process changes the index cells of a generation that it does not use.
  *
  * The store can't record code, such as `of`, the function that gives an entry's index keys. It records only a
- * *fingerprint*, a hash of the code's text. Code with a new fingerprint is *on trial* while it uses a generation that
- * it has compared with only a sample of the entries. If the rest differs, the code is *refuted*. A *flaw* is a stored
- * entry that violates the index, such as a duplicate of a unique key. An entry's *suffix* is its key without the prefix
- * of the map.
+ * *fingerprint*, a hash of the code's text. Code with a new fingerprint is first compared with a sample of the entries.
+ * It may then use the generation, and is *on trial* until it was compared with all entries. If one of these differs,
+ * the code is *refuted*.
+ *
+ * A *flaw* is a stored entry that violates the index, such as a duplicate of a unique key. An entry's *suffix* is its
+ * key without the prefix of the map.
  */
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
@@ -41,7 +43,10 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
-  /** Set once code that was not compared with all entries may have changed cells or values. No fingerprint counts then. */
+  /**
+   * Set once unverified code may have changed index cells or values. While it is set, no fingerprint counts as
+   * verified.
+   */
   readonly isOnTrial?: true | undefined
   /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
@@ -50,9 +55,11 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
    * a flaw makes `Migrations.layerCheck` fail. A check that passes clears it.
    */
   readonly mayHaveFlaws?: true | undefined
-  /** Set if `migrate` has built this generation because another one lacked cells. */
+  /** Set if `migrate` has built this generation to replace another one, in which index cells were missing. */
   readonly mends?: Mending | undefined
-  /** The numbers of the schemas whose values were indexed by hints. A migration back may give these values other keys. */
+  /**
+   * The numbers of the schemas whose values were indexed by hints. A migration back may give these values other keys.
+   */
   readonly hintedSchemas?: ReadonlyArray<number> | undefined
 }
 
@@ -353,7 +360,9 @@ export class IndexRecords {
     }
   }
 
-  /** Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone. */
+  /**
+   * Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone.
+   */
   dropStep(tx: TxView, id: number, limit: number): boolean {
     const generation = this.list(tx).find((each) => each.id === id)
     if (generation?.state !== "dropping") return true

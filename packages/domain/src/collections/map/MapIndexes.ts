@@ -176,7 +176,9 @@ export class MapIndexes<K, V> {
     return isUnique || (index !== undefined && this.records.givesHints(tx, index.id))
   }
 
-  /** Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up. */
+  /**
+   * Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up.
+   */
   reading<A>(
     name: string,
     label: string,
@@ -242,8 +244,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Updates all indexes for the change of one entry. `by` is set if the change is not an operation of the user:
-   * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index, which an
-   *   update would refuse.
+   * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index,
+   *   which an update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
    *   are. It also leaves the indexes of the previous release alone, because it drops these at its end
    *   (`IndexUpkeep.prepare`). In all other generations, the entry becomes pending.
@@ -286,7 +288,8 @@ export class MapIndexes<K, V> {
    * the pending entries, because one of them may have that key.
    */
   private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
-    // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look again.
+    // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look
+    // again.
     let mayHavePending = true
     // `IndexCells.update` calls this with the cells of the unique keys that the entry is about to take.
     const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
@@ -363,7 +366,10 @@ export class MapIndexes<K, V> {
     return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
   }
 
-  /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
+  /**
+   * Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round
+   * trip.
+   */
   prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
     if (items.length === 0) return
     const cellKeys = items.map(({ key }) => key)
@@ -542,7 +548,10 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Runs work that writes. Returns `undefined` for a user who may only read, and in a process that `migrate` has fenced off. */
+  /**
+   * Runs work that writes. Returns `undefined` for a user who may only read, and in a process that `migrate` has fenced
+   * off.
+   */
   ifAllowed<A>(work: Work<A>): Work<A | undefined> {
     return Effect.flatMap(this.base.store, ({ engine }: StoreShape) =>
       Effect.catchIf(
@@ -623,7 +632,10 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Waits until some indexes are built and up to date. An interruption ends only the wait. It must not run in a transaction. */
+  /**
+   * Waits until some indexes are built and up to date. An interruption ends only the wait. It must not run in a
+   * transaction.
+   */
   untilComplete(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       const { background } = yield* this.operation((tx) => this.inStore(tx))

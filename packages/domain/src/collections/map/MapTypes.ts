@@ -60,21 +60,22 @@ export interface Page<out A> {
 }
 
 /**
- * Reads a range of entries: of a map in the order of their keys, or of an index in the order of their index keys. `I` is the
- * type of the keys that give the order. Without a range, each method reads all entries.
+ * Reads a range of entries: of a map in the order of their keys, or of an index in the order of their index keys. `I`
+ * is the type of the keys that give the order. Without a range, each method reads all entries.
  *
- * In an index, entries with equal index keys are in the order of their own keys, and an entry with several index keys occurs
- * several times. `after` skips all entries with that index key, so use `page` or `stream` to read in parts.
+ * In an index, entries with equal index keys are in the order of their own keys, and an entry with several index keys
+ * occurs several times. `after` skips all entries with that index key, so use `page` or `stream` to read in parts.
  *
  * - Errors: those of {@link DMap}, or of {@link MapIndex}. `InvalidInput` for a bound that does not fit the keys.
- * - Conflicts: in a map, writers in the range, up to the last key read. In an index, writers that add or remove an index key
- *   there, and writers of the entries returned.
+ * - Conflicts: in a map, writers in the range, up to the last key read. In an index, writers that add or remove an
+ *   index key there, and writers of the entries returned.
  */
 export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the entries in order. Later changes do not affect the result.
    *
-   * - Cost: 1 range of `offset` + `limit` cells, with all its entries in memory. In an index, also 1 read per entry returned.
+   * - Cost: 1 range of `offset` + `limit` cells, with all its entries in memory. In an index, also 1 read per entry
+   *   returned.
    *
    * @example
    * ```ts run
@@ -114,13 +115,13 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    */
   readonly values: (range?: Range<I>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
   /**
-   * Returns the keys of the entries that `entries` would return. These are keys of the map, also in an index. Does not decode
-   * the values.
+   * Returns the keys of the entries that `entries` would return. These are keys of the map, also in an index. Does not
+   * decode the values.
    *
-   * - Conflicts: in a map, as `entries`. In an index, writers that add or remove an index key in the range, up to the last key
-   *   read. Also those that change the map's first expiry time.
-   * - Cost: 1 range of `offset` + `limit` cells. An index reads their entries only while an expired one awaits its removal, or
-   *   if a process without the index has changed them.
+   * - Conflicts: in a map, as `entries`. In an index, writers that add or remove an index key in the range, up to the
+   *   last key read. Also those that change the map's first expiry time.
+   * - Cost: 1 range of `offset` + `limit` cells. An index reads their entries only while an expired one awaits its
+   *   removal, or if a process without the index has changed them.
    */
   readonly keys: (range?: Range<I>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
   /**
@@ -154,8 +155,9 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map while it counts, as for every
    *   `readOnly` transaction. Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
    * - Conflicts: as `keys`.
-   * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few pages. Only
-   *   inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an index, and the entry in a map.
+   * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few
+   *   pages. Only inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an
+   *   index, and the entry in a map.
    *
    * @example
    * ```ts run
@@ -207,11 +209,12 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    */
   readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**
-   * Streams what `entries` would return when the stream starts, whatever others write meanwhile. For ranges that are too large
-   * for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is still in it.
+   * Streams what `entries` would return when the stream starts, whatever others write meanwhile. For ranges that are
+   * too large for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is
+   * still in it.
    *
-   * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The transaction keeps
-   * the entries in its read set.
+   * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The
+   * transaction keeps the entries in its read set.
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only the entries
    *   that the stream has not reached yet count.
@@ -307,8 +310,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    *
    * - Errors: `InvalidInput` if the value does not fit its Schema.
    * - Conflicts: none, the later commit wins. With an index or a time to live, writers of the key.
-   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read. Outside a transaction,
-   *   that needs no round trip while most keys are new.
+   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read. Outside a
+   *   transaction, that needs no round trip while most keys are new.
    *
    * @example
    * ```ts run
@@ -337,8 +340,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly getAndSet: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
-   * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. A unique index is checked for the
-   * result, so entries can swap their unique keys.
+   * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. A unique index is checked for
+   * the result, so entries can swap their unique keys.
    *
    * - Conflicts: as `set`, for each key.
    * - Cost: 1 write per key. With an index or a time to live, also 1 read per key.
@@ -415,9 +418,11 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly removeMany: (keys: Iterable<K>) => Effect.Effect<number, StoreError, R>
   /**
-   * Replaces a value by `f` of it, and fails if there is none. Keeps its expiry time unless `options` has a time to live.
+   * Replaces a value by `f` of it, and fails if there is none. Keeps its expiry time unless `options` has a time to
+   * live.
    *
-   * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes nothing.
+   * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes
+   *   nothing.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    *
@@ -538,15 +543,15 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
-   * Removes the entries within bounds, such as `{ prefix: "user:7:" }`, and returns how many. It decodes a value only to
-   * find its index cells.
+   * Removes the entries within bounds, such as `{ prefix: "user:7:" }`, and returns how many. It decodes a value only
+   * to find its index cells.
    *
-   * Inside a transaction this is one step. Outside, and over RPC, it removes up to 1,024 entries at a time, in key order.
-   * Others may see the range partly removed. Entries that they add meanwhile may remain, and so does the rest if you
-   * interrupt the call.
+   * Inside a transaction this is one step. Outside, and over RPC, it removes up to 1,024 entries at a time, in key
+   * order. Others may see the range partly removed. Entries that they add meanwhile may remain, and so does the rest if
+   * you interrupt the call.
    *
-   * - Errors: `InvalidInput` without a bound, or with one that is `undefined`. `LimitExceeded` inside a transaction, if the
-   *   range has more than `deleteRangeKeys` entries.
+   * - Errors: `InvalidInput` without a bound, or with one that is `undefined`. `LimitExceeded` inside a transaction, if
+   *   the range has more than `deleteRangeKeys` entries.
    * - Conflicts: writers in the range, or in the part that a step removes.
    * - Cost: reads and deletes every entry of the range.
    */
@@ -567,11 +572,11 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<K, V>, StoreError, R>
   /**
-   * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the changes,
-   * it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
-   * An entry is `Evicted` at its expiry time, also if no process removes it. If a value that this process can't read is
-   * replaced by one that it can, the entry is `Added`.
-   * While the store is being restored, the stream waits.
+   * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the
+   * changes, it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and
+   * apply one change. An entry is `Evicted` at its expiry time, also if no process removes it. If a value that this
+   * process can't read is replaced by one that it can, the entry is `Added`. While the store is being restored, the
+   * stream waits.
    *
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
@@ -603,19 +608,20 @@ type Fields<V> = readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]
 export interface IndexOptions<D, K, V> {
   /**
    * The fields to index. One field gives keys of its type, and several give tuples. A dot leads into a struct, as in
-   * `"address.city"`. One of the fields may be an array, which gives a key for each element. If you change the fields, the
-   * index is built anew.
+   * `"address.city"`. One of the fields may be an array, which gives a key for each element. If you change the fields,
+   * the index is built anew.
    *
-   * A field has no value if it is absent, `undefined`, `null`, `None` or an empty array. An entry without a value in the
-   * first field is left out. In a later field it has the key part `null`, which sorts first. With `["project", "dueAt"]`:
+   * A field has no value if it is absent, `undefined`, `null`, `None` or an empty array. An entry without a value in
+   * the first field is left out. In a later field it has the key part `null`, which sorts first. With
+   * `["project", "dueAt"]`:
    * - `{ prefix: [p] }` selects all tasks of a project, and `{ equals: [p, null] }` those without a date.
    * - `{ prefix: [p], until: [p, now] }` leaves out those without a date. Add `from: [p, null]` to include them.
    * - Bounds compare as rows do in SQL. So `{ until: [p, now] }` also selects all tasks of the projects before `p`.
    */
   readonly fields?: D extends Fields<V> ? D : NoInfer<Fields<V>>
   /**
-   * Schema of the keys that `of` returns. If you change it, the index is built anew. As in the keys of a map, `null` is an
-   * ordinary value here: it is below every bound, and `unique` applies to it.
+   * Schema of the keys that `of` returns. If you change it, the index is built anew. As in the keys of a map, `null` is
+   * an ordinary value here: it is below every bound, and `unique` applies to it.
    */
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Check<Schema.Constraint>>
   /**
@@ -643,13 +649,15 @@ export interface IndexOptions<D, K, V> {
    *
    * Duplicates are still possible among entries that were there before the index, that were imported, or that a process
    * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. `get` then
-   * fails with `NotUnique`. Other reads return them all, so you can change or remove them. `weft set` refuses to write to a map with a unique index.
+   * fails with `NotUnique`. Other reads return them all, so you can change or remove them. `weft set` refuses to write
+   * to a map with a unique index.
    */
   readonly unique?: boolean | undefined
 }
 
 /**
- * Finds the entries of a map by something that their values contain. It reads ranges as a map does ({@link RangeReads}).
+ * Finds the entries of a map by something that their values contain. It reads ranges as a map does
+ * ({@link RangeReads}).
  *
  * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to
  * the result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not
@@ -689,8 +697,9 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> extends R
   /**
    * Removes the entries with an index key within bounds, such as `{ equals: "ada" }`, and returns how many.
    *
-   * Inside a transaction it removes all or none, and the limits of a commit apply. Outside, and over RPC, it removes up to
-   * 1,024 entries at a time. Others may see the range partly removed, and the rest remains if you interrupt the call.
+   * Inside a transaction it removes all or none, and the limits of a commit apply. Outside, and over RPC, it removes up
+   * to 1,024 entries at a time. Others may see the range partly removed, and the rest remains if you interrupt the
+   * call.
    *
    * - Errors: `InvalidInput` without a bound, or with one that is `undefined`.
    * - Conflicts: as `keys`, and writers of the entries, in the range or in the part that a step removes.
@@ -744,7 +753,10 @@ export interface TotalOptions<D, K, V> extends Pick<IndexOptions<D, K, V>, "fiel
    * write fails with `InvalidInput` if the amount or a sum would not be a safe integer. Without it, all sums are 0.
    */
   readonly sum?: ((value: V, key: K) => number) | undefined
-  /** A whole number, 1 by default. Raise it when `of` or `sum` returns something else for a stored entry, as for an index. */
+  /**
+   * A whole number, 1 by default. Raise it when `of` or `sum` returns something else for a stored entry, as for an
+   * index.
+   */
   readonly version?: number | undefined
 }
 
@@ -765,11 +777,12 @@ export interface Total {
 }
 
 /**
- * Counts and sums of a map by key. They change in the same transaction as the entries, and writers don't conflict on them.
+ * Counts and sums of a map by key. They change in the same transaction as the entries, and writers don't conflict on
+ * them.
  *
  * A read is exact, or it fails. As with an index, it builds a new total first, and counts the entries that processes
- * without this total have changed. It fails with `Undecodable` while the map has an entry that this process can't count,
- * such as one with a time to live. It fails with `InvalidInput` if the stored entries overflow a sum.
+ * without this total have changed. It fails with `Undecodable` while the map has an entry that this process can't
+ * count, such as one with a time to live. It fails with `InvalidInput` if the stored entries overflow a sum.
  *
  * - Errors: those of `MapIndex`, and the ones above.
  */
@@ -817,7 +830,10 @@ export interface MapTotal<in out I, out R = Store> {
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [I, Total]>, StoreError, R>
 }
 
-/** An index or a total as the store has it. After a change, there are several with one name until you drop the unused ones. */
+/**
+ * An index or a total as the store has it. After a change, there are several with one name until you drop the unused
+ * ones.
+ */
 export interface StoredIndex {
   /** Tells apart indexes with one name. */
   readonly id: number

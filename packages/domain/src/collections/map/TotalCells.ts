@@ -1,13 +1,13 @@
 /**
- * The cells of one generation of a *total*: a count and a sum for each key. A total is an index whose cells are added up.
- * So it is built, caught up, verified and dropped by the same code: `TotalCells` overrides only how `IndexCells` stores
- * an entry. An entry's *suffix* is its key without the prefix of the map.
+ * The cells of one generation of a *total*: a count and a sum for each key. A total is an index whose cells are added
+ * up. So it is built, caught up, verified and dropped by the same code: `TotalCells` overrides only how `IndexCells`
+ * stores an entry. An entry's *suffix* is its key without the prefix of the map.
  *
  * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
  * its entries, as it can an index cell. So each entry has a *share*, a cell that says what the entry has added.
  *
- * The invariants: the counters are always the sum of all shares, each entry has its right share or is pending, and no share
- * outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
+ * The invariants: the counters are always the sum of all shares, each entry has its right share or is pending, and no
+ * share outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
  */
 import * as Result from "effect/Result"
 import { invalidInput } from "../../backend/errors.ts"
@@ -32,7 +32,9 @@ type Share = string
 /** The length of an encoded amount. All numbers have the same. */
 const amountLength = encodePart(0).length
 
-/** The counters and shares of a total. They need no `of`, so a process without the total can remove an entry from it. */
+/**
+ * The counters and shares of a total. They need no `of`, so a process without the total can remove an entry from it.
+ */
 export class TotalCounters {
   /** Prefix of the counts. The key of the total follows it. */
   readonly counts: Key
@@ -98,7 +100,9 @@ const amountsOf = (share: Share): ReadonlyMap<Key, number> => {
   return amounts
 }
 
-/** One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount. */
+/**
+ * One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount.
+ */
 class TotalCells<K, V> extends IndexCells<K, V> {
   private readonly counters: TotalCounters
   private readonly sum: Keyed<K, V>["sum"]

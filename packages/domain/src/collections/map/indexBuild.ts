@@ -32,7 +32,9 @@ const leaseMillis = 1_000
 /** The error of each total whose stored entries overflow a sum, by the id of its generation. */
 export type Overflows = ReadonlyMap<number, StoreError>
 
-/** Returns when the lease of another process ends, if there is one. A lease far in the future comes from a wrong clock. */
+/**
+ * Returns when the lease of another process ends, if there is one. A lease far in the future comes from a wrong clock.
+ */
 const endOfOtherLease = (tx: TxView, progress: BuildProgress | undefined): number | undefined => {
   if (progress?.lease === undefined || progress.lease.clientId === engineIn(tx).clientId) return undefined
   const left = progress.lease.untilMillis - tx.nowMillis()

@@ -66,7 +66,7 @@ export type OnUnreadable = (entry: UnreadableEntry) => void
 export const hasBacklog = (index: Index, tx: TxView): boolean =>
   tx.peek(firstPending(index)).length >= firstChangedItems
 
-/** The error of an operation that needs to know the index keys of such an entry. */
+/** The error for an operation that needs the index keys of an entry that this process can't index. */
 export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
   const { reason } = error
   return undecodable(
@@ -147,8 +147,9 @@ const readEntries = (
       const cells = index.wantedCellsOf(tx, itemKeys[i]!, tx.get(itemKeys[i]!)!)
       onUnreadable?.({ entrySuffix, error: entry.found.failure, cells })
     }
-    // Each entry costs a write for each index cell, and one more to remove its `todo` cell. An entry that this transaction has
-    // made pending itself does not count against the limit, because no other transaction could index it.
+    // Each entry costs a write for each index cell, and one more to remove its `todo` cell. An entry that this
+    // transaction has made pending itself does not count against the limit, because no other transaction could index
+    // it.
     if (Result.isSuccess(entry.found) && !tx.determines(index.changedEntries + entrySuffix)) {
       writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
     }
@@ -247,8 +248,8 @@ export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, li
 }
 
 /**
- * The range of the `todo` cells that `catchUp` reads first. It has a limit, because an import may have left one for each
- * entry of the map.
+ * The range of the `todo` cells that `catchUp` reads first. It has a limit, because an import may have left one for
+ * each entry of the map.
  */
 export const firstPending = (index: Index): CellRange => ({
   start: index.changedEntries,
@@ -302,7 +303,9 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
   ...flawsOf(index, tx, readEntries(index, tx, entrySuffixes, Infinity)).values()
 ]
 
-/** Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries are still pending. */
+/**
+ * Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries are still pending.
+ */
 export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
   flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
 

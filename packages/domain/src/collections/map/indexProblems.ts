@@ -30,8 +30,8 @@ export interface IndexProblem {
   readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
   readonly message: string
   /**
-   * Set for a flaw in an index that a running release may have used already, so that the flaw is not new with this
-   * deploy.
+   * Set for a flaw in an index that a running release may have used already. Such a flaw is not new with this deploy,
+   * so it is no reason to stop the deploy.
    */
   readonly hasServed?: boolean
 }

@@ -72,8 +72,8 @@ interface Reading<K, V, P extends Plan = PagePlan> {
 }
 
 /**
- * Makes a read of an index or a total. Processes without this index may have changed entries, so the read first indexes those. If
- * the read is a transaction of its own, it commits these writes.
+ * Makes a read of an index or a total. Processes without this index may have changed entries, so the read first indexes
+ * those. If the read is a transaction of its own, it commits these writes.
  *
  * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
  * these cases the read undoes its writes once it has its result.
@@ -166,7 +166,10 @@ export const readRange = <K, V, A>(
 const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
   page.read(range, (cells) => index.rows(tx, cells))
 
-/** Returns the cells of a page behind the offset, with their entries. Leaves out the entries whose keys are in `skipped`. */
+/**
+ * Returns the cells of a page behind the offset, with their entries. Leaves out the entries whose keys are in
+ * `skipped`.
+ */
 const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {
   const { index, plan, tx } = reading
   if (plan.range.offset === undefined || (skipped?.size ?? 0) > 0)

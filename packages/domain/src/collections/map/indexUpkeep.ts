@@ -77,7 +77,8 @@ export class IndexUpkeep {
 
   /**
    * Drops the indexes that were built by processes without this process's migrations. After `migrate`, such processes
-   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has replaced.
+   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has
+   * replaced.
    */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
     const { records } = this.indexes
@@ -181,7 +182,8 @@ export class IndexUpkeep {
   }
 
   /**
-   * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
+   * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have
+   * changed.
    *
    * In the indexes of the previous release, `migrate` does not mark the rewritten entries as pending, because that
    * would double its cost. Usually that is right: either that release can't read the new values, or its `migrationBack`

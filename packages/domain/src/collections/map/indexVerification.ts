@@ -166,7 +166,9 @@ export const codeOf = (functions: ReadonlyArray<unknown>): number =>
 /** Changes the records of indexes, if this process may write. */
 const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
 
-/** Trusts an index from now on. Tells the store, so that the next process with one of these codes needs no verification. */
+/**
+ * Trusts an index from now on. Tells the store, so that the next process with one of these codes needs no verification.
+ */
 export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<number>): Work<void> => {
   index.verified = "all"
   return tryToRecord(map, (tx) => {
@@ -258,9 +260,9 @@ const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: numb
 })
 
 /**
- * Builds a new generation beside one that lacks the entries `missing`, and then marks the old one as `dropping`. All
- * processes then open the index again. Adding the missing cells would be cheaper, but a running process with the other `of`
- * would never notice it, and would spoil the index again.
+ * Replaces a generation that lacks the entries `missing`. It builds a new one beside it, and then marks the old one as
+ * `dropping`, which makes all processes open the index again. Adding the missing cells to the old generation would be
+ * cheaper. But a running process with the other `of` would never notice that, and would spoil the index again.
  */
 export const replace = Effect.fnUntraced(function* (
   indexes: Indexes,

@@ -51,7 +51,10 @@ export interface PageRead {
 /** A page with a fixed end proposes a split when it has more than so many times its limit. */
 const splitFactor = 2
 
-/** A page with a fixed end is cut at so many times its limit. Otherwise two cursors could make it read a whole range. */
+/**
+ * A page with a fixed end is cut at this many times its limit. Otherwise an end user could pass two cursors that are
+ * far apart, and make one page read the whole range.
+ */
 const cutFactor = 4
 
 /** Returns the part of a range that is still ahead of a reader at `position`, who goes down or up. */

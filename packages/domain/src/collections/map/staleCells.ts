@@ -21,8 +21,8 @@ import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace } from "./indexPass.ts"
 
 /**
- * Calls `use` in a transaction for each page of the cells with a prefix, beginning at `prefix + from`. Emits its results, each
- * with the position of the next page. It does not conflict with the writers of these cells.
+ * Calls `use` in a transaction for each page of the cells with a prefix, beginning at `prefix + from`. Emits its
+ * results, each with the position of the next page. It does not conflict with the writers of these cells.
  */
 const pagesOf = <A>(
   map: Indexes,

@@ -1,6 +1,6 @@
 /**
- * `stream` of a map or an index. It reads its first page as `entries` does. If more follow, it keeps the state of that page
- * readable: inside a transaction by a copy of the earlier writes, and outside by holding the version.
+ * `stream` of a map or an index. It reads its first page as `entries` does. If more follow, it keeps the state of that
+ * page readable: inside a transaction by a copy of the earlier writes, and outside by holding the version.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

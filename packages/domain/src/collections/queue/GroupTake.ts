@@ -127,8 +127,8 @@ export class GroupTake<A> {
         // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
         this.waiting.remove(position)
-        // That wait is limited by the deadline of the interruption, because in an outage the first fiber may retry for
-        // long.
+        // `grace.wait` ends this wait at the deadline of the interruption. Without that limit it could take very long,
+        // because the first fiber keeps retrying during an outage.
         return isTakenFor ? this.shape.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
       })
     })
@@ -164,8 +164,8 @@ export class GroupTake<A> {
         return this.takeForAll(source)
       }
     )
-    // The last commit served several fibers, which will probably come back within this iteration of the event loop. Waiting
-    // for them lets them share the next commit, too.
+    // The last commit served several fibers, which will probably come back within this iteration of the event loop.
+    // Waiting for them lets them share the next commit, too.
     return this.wasGroup && this.waiting.length === 0 ? Effect.andThen(Effect.yieldNow, taking) : taking
   }
 

@@ -2,8 +2,8 @@
  * Lets consumers in several processes take from one queue without conflicts.
  *
  * A take normally reads the first items and deletes them, in one commit. Consumers in several processes would all read
- * the same items, and all but one would conflict. So after a take has lost to another process, it asks for an *allotment*
- * instead, in two commits:
+ * the same items, and all but one would conflict. So after a take has lost to another process, it asks for an
+ * *allotment* instead, in two commits:
  * 1. The store moves the first items, whichever they are by then, to a prefix that only this take uses. That needs no
  *    read, so it can't conflict.
  * 2. The take reads the items under its prefix, and removes them.
@@ -11,8 +11,8 @@
  * Between the two commits the items are still in the store, and the session has a cleanup action that moves them back.
  * So a lost reply or a dead process loses no item.
  *
- * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with allotments, and 882 ms
- * without.
+ * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with allotments, and
+ * 882 ms without.
  *
  * A new item wakes a taker in every process that waits. All of them would try to commit, and only one can win. So a
  * process that has lost such a race *stands back* at its next wake-ups: it waits until the usual winner has had time to
@@ -62,7 +62,9 @@ export interface TakeRequest<R> {
   readonly found?: (count: number) => void
   /** Takes without an allotment: reads up to `max` items and removes them. It may wait for items. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
-  /** Takes the items of an allotment, by removing their cells. Items whose cells it leaves alone go back to the queue. */
+  /**
+   * Takes the items of an allotment, by removing their cells. Items whose cells it leaves alone go back to the queue.
+   */
   readonly collect: (tx: TxView, allotted: ReadonlyArray<Item>) => ReadonlyArray<R>
   /**
    * Wraps the transaction of `collect`. That transaction runs in the background, where the caller's own error handling
@@ -90,14 +92,14 @@ export class QueueAllotments {
   }
 
   /**
-   * Takes items. On a store across a network, it asks for an allotment if another process has recently won a conflict. Inside a
-   * transaction or under a lock, it always reads.
+   * Takes items. On a store across a network, it asks for an allotment if another process has recently won a conflict.
+   * Inside a transaction or under a lock, it always reads.
    */
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.base)?.engine
-      // Allotments pay only across a network. Processes that share a file write one at a time and rarely conflict, and the
-      // second commit would cost a second sync.
+      // Allotments pay only across a network. Processes that share a file write one at a time and rarely conflict, and
+      // the second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
       return this.isAllotting(engine) ? this.byAllotment(engine, request) : this.byRead(engine, request, true)
@@ -157,8 +159,8 @@ export class QueueAllotments {
         this.standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
-      // that are due, and report an item that this process can't decode.
+      // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed
+      // items that are due, and report an item that this process can't decode.
       this.allotmentsLeft.set(engine, 0)
       return this.byRead(engine, request, false)
     })

@@ -68,7 +68,10 @@ export class QueueCells {
   readonly delayed: Key
   /** Prefix of the keys of items that were taken, but not acknowledged. */
   readonly inFlight: Key
-  /** Prefix of the items that are between the two commits of an allotment (`QueueAllotments.ts`). It lies within `inFlight`. */
+  /**
+   * Prefix of the items that are between the two commits of an allotment (`QueueAllotments.ts`). It lies within
+   * `inFlight`.
+   */
   readonly allotted: Key
   /** Prefix of the keys of dead letters. */
   readonly dead: Key
@@ -417,8 +420,8 @@ export class QueueCells {
 }
 
 /**
- * Requeues an item in flight after a failed delivery. It waits for its backoff, or becomes a dead letter if this was its
- * last delivery. Does nothing if the item is no longer in flight.
+ * Requeues an item in flight after a failed delivery. It waits for its backoff, or becomes a dead letter if this was
+ * its last delivery. Does nothing if the item is no longer in flight.
  *
  * A dead letter loses its expiry time, or it might expire as soon as it is retried. In a bounded queue, it takes up
  * capacity until it is removed.
@@ -444,7 +447,9 @@ const putBack = (tx: TxView, { backoff, inFlight, ready, taken }: RequeueItem, v
 const withoutLastDelivery = (value: Value): Value =>
   ValueMetadata.withDeliveries(value, Math.max(0, ValueMetadata.deliveriesOf(value) - 1))
 
-/** Returns an item in flight to its position, as if it had not been taken. Does nothing if it is no longer in flight. */
+/**
+ * Returns an item in flight to its position, as if it had not been taken. Does nothing if it is no longer in flight.
+ */
 export const undoDelivery = (tx: TxView, cleanup: RequeueItem): void => {
   const value = tx.get(cleanup.inFlight)
   if (value !== undefined) putBack(tx, { ...cleanup, backoff: undefined }, withoutLastDelivery(value))

@@ -43,8 +43,8 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
    */
   readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
   /**
-   * Drops an item if nobody has taken it after this time. Default: never. A change applies to items that are offered from
-   * then on. The others keep their expiry time, or stay without one.
+   * Drops an item if nobody has taken it after this time. Default: never. A change applies to items that are offered
+   * from then on. The others keep their expiry time, or stay without one.
    */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
@@ -231,7 +231,8 @@ export interface DQueue<in out A, out R = Store> {
   readonly values: (page?: { readonly limit?: number | undefined }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
-   * that another process is taking right now still counts, although `values` and `peek` may no longer show it.
+   * that is being taken right now counts until that take has ended. `values` and `peek` may stop showing it one round
+   * trip earlier.
    *
    * - Conflicts: offers, takes and acknowledgements.
    * - Cost: 1 range of at most 17 counters, 1 read.
@@ -270,9 +271,10 @@ export interface DQueue<in out A, out R = Store> {
   readonly stream: Stream.Stream<A, StoreError, R>
   /**
    * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
-   * permanently. If it fails, the item is delivered again after `redeliverAfter`, or becomes a dead letter after the last
-   * of `maxDeliveries`. If you interrupt it, the item returns to its position, and that counts as no delivery. Returns
-   * the handler's result once the store has confirmed that the item is gone. If the lease was lost, takes the next item.
+   * permanently. If it fails, the item is delivered again after `redeliverAfter`, or becomes a dead letter after the
+   * last of `maxDeliveries`. If you interrupt it, the item returns to its position, and that counts as no delivery.
+   * Returns the handler's result once the store has confirmed that the item is gone. If the lease was lost, takes the
+   * next item.
    *
    * - Errors: also those of the handler. After `CommitUnknown`, the item is either gone or delivered again, so a worker
    *   can go on.

@@ -161,7 +161,10 @@ export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand
   return TicketsAhead.of(own, [tx.range(range).map(({ key, value }) => [key, storedDemandOf(value)])])
 }
 
-/** Queues a request with a custom mode, and grants it if the queue is empty. Returns `undefined` if the session has ended. */
+/**
+ * Queues a request with a custom mode, and grants it if the queue is empty. Returns `undefined` if the session has
+ * ended.
+ */
 export const request = (
   tx: TxView,
   queue: LockQueue,

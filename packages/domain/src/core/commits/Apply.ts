@@ -10,11 +10,12 @@
  * 1. `Refused`: the request itself is invalid, or exceeds a limit. Its id is not recorded.
  * 2. The id is known, so the request is a duplicate: `Committed` at its version, or `Conflict` without keys if it was
  *    rejected.
- * 3. `TooOld`: the request may be a duplicate whose outcome the store has forgotten. That is so if its sequence is
- *    below its client's `sequenceWatermark`. It is also so if its `base`, the version that was read, is below the
- *    `versionWatermark`, and the store does not know the client, or knows it only from later sequences. Finally,
- *    `TooOld` answers a `base` that is newer than the store or from another epoch, because the commits that the request
- *    has read may be lost. A `seal` is exempt from that last case.
+ * 3. `TooOld`, in one of three cases. In the first two, the request may be a duplicate whose outcome is forgotten.
+ *    - Its sequence is below its client's `sequenceWatermark`.
+ *    - Its `base`, the version that was read, is below the `versionWatermark`, and the store may have forgotten its
+ *      client. That is so if the store does not know the client, or knows only later sequences of it.
+ *    - Its `base` is newer than the store, or from another epoch. The commits that the request has read may then be
+ *      lost. This case does not apply to a `seal`.
  * 4. The request is a `seal`, by which a client settles a commit whose reply was lost: the id is rejected from now on.
  * 5. `Conflict`: lists every read and range that has changed. If the request has read from earlier requests that
  *    failed, also names the first of these.

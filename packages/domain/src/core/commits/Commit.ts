@@ -46,7 +46,10 @@ export interface ReadRequest {
 export interface TurnRequest {
   /** As in the ids of the client's commits. */
   readonly client: string
-  /** Tells the turns of one client apart: from 0, the default, to below `maxClientTurns`. They must have no key in common. */
+  /**
+   * Tells the turns of one client apart: from 0, the default, to below `maxClientTurns`. They must have no key in
+   * common.
+   */
   readonly slot?: number | undefined
   readonly keys: ReadonlyArray<Key>
   /** The user for whom the turn counts (`maxUserTurns`). Only a server sets this, and not for an administrator. */
@@ -179,8 +182,8 @@ export interface Append {
 
 /**
  * Moves the first `limit` cells whose keys begin with `from`, each to the key `to + rest + suffix`. `rest` is the key
- * without `from`. The store chooses the cells when the request takes effect, so takes don't conflict. Finding none is no
- * error.
+ * without `from`. The store chooses the cells when the request takes effect, so takes don't conflict. Finding none is
+ * no error.
  *
  * The takes of a request together stop at `maxTakenKeys` and `maxTakenBytes`, but each moves one cell if there is one.
  * Neither prefix may begin with the other. A cell at a new key is overwritten.
@@ -198,8 +201,8 @@ export interface Take {
 }
 
 /**
- * For each `Take` of a request, the cells that it took, in the order of their old keys. They have their new keys, or the
- * old ones if they were deleted, and the version of the commit.
+ * For each `Take` of a request, the cells that it took, in the order of their old keys. They have their new keys, or
+ * the old ones if they were deleted, and the version of the commit.
  */
 export type Taken = ReadonlyArray<ReadonlyArray<Entry>>
 
@@ -217,7 +220,9 @@ export interface CommitRequest {
    * outcomes, or from another epoch. A store begins a new epoch when it may have lost commits.
    */
   readonly base: Version
-  /** The writer's `storeMillis`, in milliseconds since 1970. Only for readers of `changes`. No decision depends on it. */
+  /**
+   * The writer's `storeMillis`, in milliseconds since 1970. Only for readers of `changes`. No decision depends on it.
+   */
   readonly atMillis: number
   readonly reads: ReadonlyArray<ReadCheck>
   readonly ranges: ReadonlyArray<RangeCheck>
@@ -383,7 +388,9 @@ export interface ChangesRequest {
    * change of the user's rights after `from` is a `Gap` with the reason `epoch`.
    */
   readonly onlyReadable?: boolean | undefined
-  /** `false`: report only the keys, to wait for a change. `"before"`: also the replaced cells, which a snapshot needs. */
+  /**
+   * `false`: report only the keys, to wait for a change. `"before"`: also the replaced cells, which a snapshot needs.
+   */
   readonly values: boolean | "before"
   /**
    * How the stream reports its `Progress`:

@@ -32,8 +32,8 @@ export const labelOf = (map: string, { isTotal, name }: Generation): string =>
 
 /**
  * The kinds of cells that a generation keeps for an entry of the map. `by`: the entry under an index key. `todo`: the
- * entry has changed, and must still be indexed. `stale`: cells of an earlier value may be left (`staleFlagOf`). `flaw`: the
- * entry shares a unique key with another entry. `hint`: the index keys of a value that a later release has written.
+ * entry has changed, and must still be indexed. `stale`: cells of an earlier value may be left (`staleFlagOf`). `flaw`:
+ * the entry shares a unique key with another entry. `hint`: the index keys of a value that a later release has written.
  */
 const indexKinds = ["by", "todo", "stale", "flaw", "hint"] as const
 
@@ -92,8 +92,9 @@ export const splitIndexCell = ({ key, value }: { readonly key: Key; readonly val
 const maxStaleFlags = 16_384
 
 /**
- * Returns the last part of the key of an entry's *stale flag*, which says that the entry may have stale cells. Entries share
- * their flags by a hash. Otherwise a generation that no process uses would keep one for each entry that was ever removed.
+ * Returns the last part of the key of an entry's *stale flag*, which says that the entry may have stale cells. Entries
+ * share their flags by a hash. Otherwise a generation that no process uses would keep one for each entry that was ever
+ * removed.
  */
 export const staleFlagOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxStaleFlags)
 

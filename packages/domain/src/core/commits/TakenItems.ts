@@ -117,7 +117,8 @@ const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: 
 
 /**
  * An index that was built after the take at `version` has not seen the item, and would miss it after the requeue. So
- * this writes a `todo` cell into each such generation, and into each total. The next reader of that index then adds the item.
+ * this writes a `todo` cell into each such generation, and into each total. The next reader of that index then adds the
+ * item.
  */
 const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
   const listKey = generationsKey(meta)

@@ -1,6 +1,7 @@
 /**
- * The limits of turns on keys, and the queue in which clients wait for them. docs/internals/TURNS.md has the whole picture.
- * Pure. The Lua and the SQL of the stores repeat the rules of the queue, and the laws of the contract compare them.
+ * The limits of turns on keys, and the queue in which clients wait for them. docs/internals/TURNS.md has the whole
+ * picture. Pure. The Lua and the SQL of the stores repeat the rules of the queue, and the laws of the contract compare
+ * them.
  */
 import type { Key } from "../keys/Key.ts"
 import type { CommitRequest } from "./Commit.ts"

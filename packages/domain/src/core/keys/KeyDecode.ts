@@ -184,8 +184,8 @@ export const format = (key: Key): string => {
 }
 
 /**
- * Formats a key for the message of an error. An entry gets its collection and the user's key: `"lots" (key 100)` instead
- * of `("lots", true, 100)`. Weft's own cells stay as `format` has them.
+ * Formats a key for the message of an error. An entry gets its collection and the user's key: `"lots" (key 100)`
+ * instead of `("lots", true, 100)`. Weft's own cells stay as `format` has them.
  */
 export const formatEntry = (key: Key): string => {
   const [name, isEntry, ...rest] = partsIfTuple(key) ?? []

@@ -1,11 +1,13 @@
 /**
- * Decides when a request that waits in a store is granted. Tree locks, mutexes, elections and semaphores all wait this way.
+ * Decides when a request that waits in a store is granted. Tree locks, mutexes, elections and semaphores all wait this
+ * way.
  *
- * A new ticket always goes to the end of its queue. So a waiter reads the tickets ahead of it once, and strikes them off as
- * the store reports their keys. The commit that removes the last obstacle grants the request, without a write or a read.
+ * A new ticket always goes to the end of its queue. So a waiter reads the tickets ahead of it once, and strikes them
+ * off as the store reports their keys. The commit that removes the last obstacle grants the request, without a write or
+ * a read.
  *
- * Only an upgrade or a downgrade puts a ticket ahead of a waiter. That ticket has a key which the waiter has not read, so
- * the waiter reads again.
+ * Only an upgrade or a downgrade puts a ticket ahead of a waiter. That ticket has a key which the waiter has not read,
+ * so the waiter reads again.
  *
  * The alternative is to store each grant by a commit. Measured that way, a busy semaphore used only 8 of its 20
  * permits, and a mutex on Redis lay idle for 3.5 round trips between two holders.
@@ -42,8 +44,8 @@ export const countGranted = (queue: ReadonlyArray<Demand>): number => {
 }
 
 /**
- * Returns how many tickets of one range a waiter reads at most, the nearest first. With all of a long queue, each release
- * would cost as much as there are waiters.
+ * Returns how many tickets of one range a waiter reads at most, the nearest first. With all of a long queue, each
+ * release would cost as much as there are waiters.
  */
 export const maxTicketsRead = ({ permits }: Demand): number => Math.min(2 * permits + 8, 2 ** 30)
 

@@ -3,8 +3,8 @@
  * to the state of the store, without a copy. If you change a rule, change it in both files. A test compares them on
  * random histories.
  *
- * A request qualifies if each of its writes has a different key, it deletes no range, takes nothing, and none of its range checks
- * depends on another request of the batch.
+ * A request qualifies if each of its writes has a different key, it deletes no range, takes nothing, and none of its
+ * range checks depends on another request of the batch.
  */
 import type { Append, CommitRequest, Conflict, Count, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
 import * as Apply from "../commits/Apply.ts"

@@ -221,8 +221,8 @@ export class Machine implements Apply.View {
   }
 
   /**
-   * Starts a new epoch, because commits may have been lost. Refuses requests based on the old one, and forgets the recent
-   * commits.
+   * Starts a new epoch, because commits may have been lost. Refuses requests based on the old one, and forgets the
+   * recent commits.
    */
   raiseEpoch(version: Version.Version = Version.nextEpoch(this.version)): void {
     if (Version.epochOf(version) <= Version.epochOf(this.version)) {

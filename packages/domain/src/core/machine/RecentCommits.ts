@@ -20,7 +20,9 @@ const minSize = 256
 /** Default limit of the bytes of keys and values in the kept commits: 64 MiB. */
 export const defaultRecentBytes = 64 * 1024 * 1024
 
-/** A commit is *expiring* once it and the later ones fill this share of a log's limit of bytes (`Progress.expiring`). */
+/**
+ * A commit is *expiring* once it and the later ones fill this share of a log's limit of bytes (`Progress.expiring`).
+ */
 export const expiringShare = 3 / 4
 
 /** The changes of a commit: for each key in order, the key, the value and version before, and the value after. */

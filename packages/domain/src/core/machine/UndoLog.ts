@@ -5,8 +5,8 @@
  * or deleted since, so it is the `before` of a change. This log keeps those, as long as an open snapshot can see them.
  * Keys that come and go after the newest snapshot take no memory, and a key that changes often is kept once.
  *
- * Before a read, the log must have all commits between the snapshot's version and that of the present cells. It may have
- * later ones, and it may get a commit twice.
+ * Before a read, the log must have all commits between the snapshot's version and that of the present cells. It may
+ * have later ones, and it may get a commit twice.
  */
 import type { Cell, CommitRecord, Entry, Range } from "../commits/Commit.ts"
 import { readPartOf } from "../commits/Reads.ts"
@@ -243,7 +243,9 @@ export class UndoLog<S extends OpenSnapshot> {
     return chain && cellAt(chain, version)
   }
 
-  /** Returns up to `wanted` entries that a range had at a version. `present` is the result of reading it at a later one. */
+  /**
+   * Returns up to `wanted` entries that a range had at a version. `present` is the result of reading it at a later one.
+   */
   range(range: Range, present: ReadonlyArray<Entry>, version: Version, wanted = range.limit ?? Infinity): UndoneRange {
     if (wanted <= 0) return { entries: [], rest: undefined }
     const isReverse = range.reverse === true

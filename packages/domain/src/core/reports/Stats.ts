@@ -188,9 +188,9 @@ const rowOf = ({
 const isWrong = ({ course, running }: Stats): boolean => (course?.fault ?? running) !== undefined
 
 /**
- * The order in which rows are kept if a report is too large. Rows with a fault or a stuck call come first. Locks come
- * last, because their names may contain ids, so there may be very many. The others are sorted by their errors and
- * conflicts, then job queues first, because the first screen shows them, and then by their calls.
+ * The order in which rows are kept if a report is too large. Rows with a fault, or with a call that has not ended, come
+ * first. Locks come last, because their names may contain ids, so there may be very many. The others are sorted by
+ * their errors and conflicts, then job queues first, because the first screen shows them, and then by their calls.
  */
 const byInterest = (a: Stats, b: Stats): number =>
   Number(isWrong(b)) - Number(isWrong(a)) ||
@@ -212,8 +212,8 @@ const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
 }
 
 /**
- * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are summed
- * up as `otherNames`, so the totals stay right.
+ * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are
+ * summed up as `otherNames`, so the totals stay right.
  */
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
   const sorted = withFewJobs(sumByName(stats).sort(byInterest))

@@ -201,7 +201,7 @@ export interface MoveBack {
 export interface Remove {
   readonly kind: "remove"
   readonly keys: ReadonlyArray<Key>
-  /** Identifies the request that needs the keys, if its caller may not know its stamp. */
+  /** A name that the caller has given its request, by which it finds this action if it never learns the stamp. */
   readonly nonce?: string | undefined
 }
 

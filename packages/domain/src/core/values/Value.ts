@@ -2,8 +2,8 @@
  * A stored value: its bytes, and for most Schemas a cached decoded form.
  *
  * The first byte names the codec, the next two the schema number (`ValueCodec.ts`). A value is encoded and validated
- * once, when it is set. Readers get the cached form only if it is a primitive or deeply frozen, and otherwise a copy. So
- * nobody can modify stored data through it.
+ * once, when it is set. Readers get the cached form only if it is a primitive or deeply frozen, and otherwise a copy.
+ * So nobody can modify stored data through it.
  *
  * The bytes of numbers, ASCII strings and most structs are made only when needed. The store in memory never needs
  * them, and a log can copy a string directly (`ascii`). This saves a byte array, which takes 232 bytes of heap for the

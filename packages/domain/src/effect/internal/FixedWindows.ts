@@ -2,8 +2,8 @@
  * Implements the fixed windows of `WeftRateLimiter.ts`. They are counters by key (`CounterCells.ts`), each with two
  * cells: the count of tokens, and a *period* that says when the window ends.
  *
- * A request for one token adds 1 to the counter without any read, and the reply has the sum. If that is above the limit,
- * the request is refused, and subtracts its token again.
+ * A request for one token adds 1 to the counter without any read, and the reply has the sum. If that is above the
+ * limit, the request is refused, and subtracts its token again.
  *
  * All other requests read both cells: those that open or extend a window, those for another number of tokens, and those
  * for a window that this process has found full.

@@ -61,8 +61,8 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
   /**
-   * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the allotted
-   * items what `take` does for the items that it reads.
+   * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
+   * allotted items what `take` does for the items that it reads.
    */
   readonly allotting?: {
     readonly allotments: QueueAllotments
