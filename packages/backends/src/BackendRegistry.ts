@@ -82,7 +82,8 @@ export class BackendRegistry {
     const colon = text.indexOf(":")
     const name = colon < 0 ? text : text.slice(0, colon)
     const plugin = this.plugins.get(name)
-    // Without `://`, the text before the colon may be a user or a token.
+    // The error repeats `name` only if that can't be a secret. In a text such as `token@host:7411`, which has no `://`,
+    // the part before the colon may be a user or a token.
     if (plugin === undefined) return Effect.fail(this.unknown(/^[\w+]+:\/\/|^[^@?]*$/.test(text) ? name : undefined))
     if (colon < 0) return this.open(name, {})
     // A misspelled setting must not be ignored: without `path`, the data of a Raft node would be in memory only, and
@@ -196,7 +197,8 @@ const server = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url:
   open: async (settings) => {
     let client: RemoteStore
     try {
-      // The cast hides the cycle from the compiler. Bundlers see the name, and `try` tells them that it may be missing.
+      // `@weft/server` depends on this package, so this import closes a cycle. The cast keeps the compiler from
+      // following it. Bundlers still see the module's name, and the `try` tells them that the module may be missing.
       client = await import("@weft/server/RemoteStore" as string)
     } catch (cause) {
       return Promise.reject(cause)

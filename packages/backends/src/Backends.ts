@@ -50,8 +50,9 @@ const fromEnvironment = Effect.gen(function* () {
 })
 
 /**
- * Provides the function that opens the new place of a store that has moved, by the name of that place. The
- * application's own `Move.Places` comes first. Otherwise the name is looked for among the configured addresses.
+ * Returns the function with which a process follows a store that has moved. That function gets the name of the new
+ * place, and opens the store there. If the application provides its own `Move.Places`, that one is used. Otherwise the
+ * name is looked up among the addresses in the configuration.
  */
 const places = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]

@@ -170,6 +170,7 @@ const changes = (store: CephStore, request: ChangesRequest): Stream.Stream<Chang
     Effect.tryPromise({
       try: async (signal) => {
         const { logReader, localState } = store
+        // `from` advances with each element, so it equals `request.from` until the stream has delivered something.
         const hasStarted = from !== request.from
         store.assertOpen()
         if (!hasStarted) await logReader.catchUpSafely()

@@ -2,7 +2,8 @@
  * A store in one SQLite file, for any number of processes on one machine.
  *
  * An acknowledged commit survives a crash of the process and a power cut, as long as the disk keeps what `fdatasync`
- * reported as written. A relaxed commit, which asks for less durability, survives only the process until the next sync.
+ * reported as written. A relaxed commit, such as the release of a lock, is acknowledged before the next sync. Until
+ * that sync, it survives a crash of the process, but not a power cut.
  * If a sync fails, the store closes: it acknowledges neither that commit nor any later one. If the disk is full, it
  * rejects each commit as a whole, and works again when there is space.
  *
@@ -222,6 +223,7 @@ export const replace = <A, E, R>(
       Effect.fnUntraced(function* (scope) {
         const backend = yield* Scope.provide(make({ ...options, path: replacement.part }), scope)
         const filled = yield* Effect.provideService(fill, Backend, backend)
+        // The new store must be in a later epoch than the one that it replaces, whose commits may be lost.
         const lost = yield* attempt(() => replacement.lostVersion())
         if (lost !== undefined) yield* backend.raiseEpoch!(lost)
         return filled
@@ -251,7 +253,8 @@ export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effe
   const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)
   const repeat = (step: () => boolean) =>
     Effect.repeat(Effect.delay(attempt(step), compactPauseMillis), { while: Boolean })
-  // The processes that use the store may keep a longer log than the defaults say. Only the steps trim it.
+  // Opens the store without limits on its log, because the processes that use it may keep a longer log than the
+  // defaults allow. So nothing but the steps of the compaction trims the log.
   const limits = MachineLimits.make({ recentCommits: Number.MAX_SAFE_INTEGER })
   return Effect.acquireUseRelease(
     Effect.andThen(
@@ -289,7 +292,7 @@ const capabilities = (limits: Limits): Capabilities => ({
   limits
 })
 
-/** Closes the store if the files of the signals cannot be opened. */
+/** Creates the `Writer`, which opens the files by which processes wake each other. If that fails, closes the store. */
 const startWriter = (
   store: FileStore,
   { path, pollMillis = defaultPollMillis }: Options,
@@ -346,8 +349,8 @@ const openRetryMillis = 10
 const openRetries = 1000
 
 /**
- * Begins the epoch after that of `above`. In the last epoch, the store skips the versions of lost commits instead, so
- * that it can always be restored.
+ * Begins the epoch after that of `above`. If no further epoch is left, the store stays in the last one, and skips the
+ * versions that lost commits may have had. So a store can always be restored.
  */
 const raiseEpochAbove = (writer: Writer, above: Version.Version): Effect.Effect<void, StoreError.StoreError> =>
   retryWhileBusy(writer.store.database.path, "begin a new epoch", () => writer.raiseEpoch(above))
@@ -395,12 +398,13 @@ const changes = (
  * Returns what a stream wants of the next commits after `from`, or a `Gap`. Returns nothing if there is no new commit.
  */
 const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Version): ReadonlyArray<Change> => {
-  // The keys of recent commits are in memory. While a stream waits, the writer reads what other processes commit.
+  // A stream that wants no values can be served from memory, which has the keys of the recent commits. That memory
+  // stays current, because the `Writer` reads the commits of other processes while a stream waits.
   if (request.values === false && store.recent.remembers(from)) return feed(store.recent, request, from).elements
   store.database.begin()
   try {
     store.refresh()
-    // `compact` deletes rows without adding one.
+    // `compact` deletes old rows of the log without adding a new one, so `refresh` does not notice it.
     store.log.noticeTrim()
     const { version } = store
     if (from === version) return []

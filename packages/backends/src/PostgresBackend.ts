@@ -54,8 +54,9 @@ import { defaultReplyMillis } from "./internal/shared/Watchdog.ts"
 export interface Options {
   /**
    * `postgres://user:password@host:5432/database`, as your provider prints it. `sslmode` means what it means in libpq.
-   * The options below may follow, except `client`: `?namespace=desk`. There, `schema` is called `weftSchema`, because
-   * Prisma uses that name. An option beside the address overrides it.
+   * You can add the options below to the address, except `client`: `?namespace=desk`. In an address, `schema` is called
+   * `weftSchema`, because Prisma uses the name `schema`. If you give an option in both ways, the one in this object
+   * wins.
    */
   readonly url?: string | undefined
   /**
@@ -80,8 +81,8 @@ export interface Options {
    */
   readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined
   /**
-   * Most connections that all stores of this schema share in a process, besides one that listens. A quiet process uses one of
-   * them. Default: 6.
+   * The most connections that a process opens for all stores of this schema together. One more connection listens for
+   * notifications. A process with little to do uses only one connection of this pool. Default: 6.
    */
   readonly maxConnections?: number | undefined
   /** Behind a pooler: an address that can `LISTEN`, such as that of the server itself. Without it, the store polls. */
@@ -99,14 +100,17 @@ export interface Options {
    */
   readonly patienceMillis?: number | undefined
   /**
-   * How many epochs the crashes of the server may begin in a short time. One comes back each week. The store can't tell
-   * a crash from the start of a base backup, nor from a hosted database that wakes up. Use 0 for one that sleeps. A
-   * promotion or any other restore always begins an epoch. Default: 16.
+   * Limits how many new epochs the store begins after crashes of the server. The store can't tell a crash from the
+   * start of a base backup, which may lack commits, so it begins a new epoch after both. Each of these uses up one of
+   * this allowance, and the allowance grows back by one each week.
+   *
+   * A hosted database that wakes up from sleep looks like a crash, too, so use 0 for such a database. A promotion or
+   * any other restore always begins an epoch. Default: 16.
    */
   readonly restartEpochs?: number | undefined
   /** Bytes of recent commits that the server keeps for the streams of each store. Default: 64 MiB. */
   readonly recentBytes?: number | undefined
-  /** `keyBytes` is at most 2,048, because an index of PostgreSQL takes no much longer keys. */
+  /** `keyBytes` is at most 2,048, because PostgreSQL can't index keys that are much longer. */
   readonly limits?: Partial<Limits> | undefined
 }
 
@@ -133,7 +137,10 @@ export const defaults = {
   recentBytes: 64 * 1024 * 1024
 }
 
-/** Calls of reads in flight at once. Each needs a connection of the pool, and costs the server as much as a hundred keys. */
+/**
+ * The most read calls that are in flight at once. Each needs a connection of the pool. A call by itself costs the
+ * server as much as reading a hundred keys, so a few large calls are better than many small ones.
+ */
 const maxReadCalls = 4
 
 /**
@@ -217,7 +224,8 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       durability: server.session()?.isDurable === true ? "disk" : "memory",
       reach: "network",
       hasInbox: true,
-      // Behind a pooler, calls that wait could take all its connections, and leave none for the commit that they wait for.
+      // A call that waits for a turn keeps its connection. Behind a pooler, such calls could take all of the pooler's
+      // connections, and leave none for the commit that they wait for. So turns need a direct connection.
       hasKeyTurns: server.session()?.isDirect === true && options.maxConnections > 1,
       maxTurns: Math.max(Server.maxWaitsOf(options), 1),
       warning: server.session()?.isDurable === false ? `The server ${withoutFsync}` : undefined,
@@ -252,7 +260,10 @@ const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): Change
   readLog: (from, interests) => store.readLog(from, interests),
   listen: Effect.fnUntraced(function* ({ version, wake }) {
     const followed = new Set<ChangeReader.Interest>()
-    // Without this filter, a busy process that also waits would read the log after each of its calls.
+    // The store calls this when the response to one of its calls shows a newer version. `own` has the channels that
+    // this process has written. While the notifier listens, it reports the commits of other processes, so the reader is
+    // woken here only for a channel that it follows. Otherwise a busy process that also waits for a change would read
+    // the log after each of its calls.
     store.onNewVersion = (own) => {
       if (own === "all" || !notifier.isListening() || [...followed].some(({ channel }) => own.has(channel))) wake()
     }
@@ -283,7 +294,7 @@ const configsOf = (address: string, tls: Options["tls"]): Effect.Effect<Endpoint
     return Effect.fail(
       invalid("The sslmode of the address is unknown. Use disable, allow, prefer, require, verify-ca or verify-full.")
     )
-  // The driver has meanings of its own for the modes.
+  // The driver understands `sslmode` differently from libpq. So it gets the address without it, and `ssl` instead.
   const common = {
     url: Redacted.make(url.href.replaceAll(/(?<=[?&])sslmode=[^&]*/g, "")),
     ...(!url.searchParams.has("application_name") && { applicationName: "weft" })

@@ -30,8 +30,9 @@ export type { Driver, Query }
 /** The options of `Tx.transactWith`. */
 export interface Options extends Tx.Options {
   /**
-   * `true`: after repeated conflicts, other writers wait for this transaction, as for one of `Tx.transact`. Default:
-   * `false`, so it only takes turns on hot data. A body of more than 650 ms fits into none, and may lose again and again.
+   * With `true`, this transaction gets priority after repeated conflicts, as one of `Tx.transact` does: other writers
+   * then wait for it. With `false` (the default), it only takes turns with the other writers of hot data. A body that
+   * takes more than 650 ms is too long for a turn, and may then lose again and again.
    */
   readonly escalate?: boolean
 }
@@ -101,8 +102,8 @@ export const transact = <A, E, R, const O extends KnownOptions<Options, O> = {}>
  * - Errors: as `transact`. Also `InvalidInput` if a query has ended the SQL transaction, or has returned to a savepoint from
  *   before a write to the store.
  * - Conflicts: as `transact`.
- * - Cost: as `transact`, and two more round trips, or three with Kysely and Prisma. A query that follows both a query and a
- *   write to the store takes one more, and so does the commit then.
+ * - Cost: as `transact`, and two more round trips, or three with Kysely and Prisma. If the body runs a query, writes to
+ *   the store, and then runs another query, that query takes one more round trip, and so does the commit.
  *
  * @example
  * ```ts run postgres

@@ -123,10 +123,11 @@ export const make = Effect.fnUntraced(function* (
   const { transport } = nodeOptions
   const clock = yield* StoreClock.make("the leader of its Raft cluster")
   const node = yield* Effect.mapError(RaftNode.make({ ...nodeOptions, leaderClock: clock }), fromRaftError)
-  // The only voter need not wait for others.
+  // A node that is the only voter starts an election at once, instead of waiting for the election timeout.
   if (votersOf(node).length === 1) node.driver.hint({ _tag: "Campaign" })
   yield* whileOpening(node, options, node.read())
-  // For a short time, the leader also sends the log to a node that was removed.
+  // The read above can succeed on a node that was removed, because the leader goes on sending it the log for a short
+  // time. So the membership needs a check of its own.
   if (!isMember(node)) return yield* fromRaftError(removedError(node))
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
   yield* createStore(node, machine, options)
@@ -156,7 +157,8 @@ const outageLogOf = Effect.fnUntraced(function* (node: RaftNode.RaftNode) {
 const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
   const derived = timeoutsOf(failoverMillis)
   const { leaderWaitMillis = derived.leaseMillis, tickMillis = derived.tickMillis } = given
-  // The others call each second, however short the failover time is.
+  // `founderWaitMillis` is how long a node waits to hear from an existing cluster before it founds a new one. The other
+  // nodes try to reach it once a second, however short the failover time is. So it waits for more than a second.
   const { founderWaitMillis = 1000 + Math.max(500, derived.silenceMillis) } = given
   const electionMillis = 2 * tickMillis * (raftLimits?.electionTicks ?? defaultRaftLimits.electionTicks)
   const message =
@@ -187,7 +189,7 @@ const nodeOptionsOf = Effect.fnUntraced(function* (
       ? MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk(rest.id))
       : SqliteLogStorage.layer({ path })
   return {
-    // Processes on other nodes wait for changes, for example of a lock or a queue.
+    // Followers learn of each commit at once, because their processes may wait for a change, as of a lock or a queue.
     announceCommits: true,
     ...rest,
     ...times,
@@ -302,12 +304,13 @@ const isMember = ({ driver, id }: RaftNode.RaftNode) => membersOf(driver.raft.co
 const votersOf = ({ driver }: RaftNode.RaftNode) => driver.raft.configuration.configuration.voters
 
 /**
- * Lets all nodes validate commits by the rules of this version of Weft. Refused while a node is missing or has an older
- * version. Then the next node that starts tries again.
+ * Asks the cluster to validate commits by the rules of this version of Weft. The leader refuses that while a node is
+ * missing or runs an older version. In that case, the next node that starts asks again.
  */
 const useLatestRules = (node: RaftNode.RaftNode) =>
   Effect.flatMap(
-    // The leader may hear of this node only now.
+    // This node may have only just started. Let one iteration of the event loop pass, so that the leader can hear of
+    // it.
     Effect.promise(() => setImmediate()),
     () => (node.driver.replica.version < codeVersion ? node.switchVersion(codeVersion) : Effect.void)
   )
@@ -338,7 +341,8 @@ const backendOf = (
   const maxResendMillis = options.leaderWaitMillis ?? timeoutsOf(options.failoverMillis).leaseMillis
   const commitOptions = { maxCommandBytes, maxResendMillis, waitForAll: consistency === "all" }
   const current = awaitLatest(node, options)
-  // A node may have stopped because its data is that of another cluster.
+  // A read from this node's memory must fail once the node has stopped. The node may have stopped because its data is
+  // that of another cluster.
   const running = Effect.suspend(() => (node.driver.ended ? stopped : Effect.void))
   const isLocal = consistency !== "linearizable"
   const commitBatch = (requests: ReadonlyArray<CommitRequest>) => commit(node, machine, commitOptions, requests)
@@ -367,7 +371,8 @@ const backendOf = (
     commit: commitBatch,
     changes: (request) =>
       Effect.suspend(() => (request.from > machine.version ? current : Effect.void)).pipe(
-        // This node may be behind the one that has reported the version.
+        // The stream may begin at a version that another node has reported, and that this node lacks so far. In that
+        // case, `current` has waited for this node to catch up.
         Effect.as(changesOf(machine, request)),
         Stream.unwrap,
         Stream.interruptWhen(stopped)

@@ -132,6 +132,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     emptyBatch,
     { script: readScript, write: () => {} }
   )
+  // Opens the store on the server. -1 means that no new epoch is asked for.
   yield* server.open(-1, asStoreError)
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
@@ -193,7 +194,8 @@ const openConnection = Effect.fnUntraced(function* (options: Options) {
     leaseMillis: yield* currentLeaseMillis
   }
   const warn = yield* makeWarn
-  // `acquireRelease` would make an interrupted caller wait for a silent server. So an attempt may outlive its scope.
+  // Connecting does not use `acquireRelease`, which would make an interrupted caller wait for a silent server. So an
+  // attempt to connect may end after its scope has closed. It then closes its connections itself.
   const discovered = Effect.flatMap(Effect.abortSignal, (scopeEnd) =>
     retryWhileUnreachable(async () => {
       const logs = new Set<OutageLog>()
@@ -258,7 +260,8 @@ const retryWhileUnreachable = <A>(work: () => Promise<A>): Effect.Effect<A, Caus
       try {
         return await work()
       } catch (error) {
-        // On a busy machine, the first attempt can use up the time by loading the client.
+        // The time limit begins at the first failure. The first attempt also loads the client's package, which could
+        // use up the whole time on a busy machine.
         until ??= performance.now() + maxOpenMillis
         const isOver = signal.aborted || performance.now() > until
         if (isOver || !isTransient(failureOf(error))) throw error
@@ -309,7 +312,9 @@ const commitBatch = (
       const versionWatermark = rest.number()
       const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
       cache.addCommits(requests, replies, readCacheUpdate(response), asked)
-      // The engine sends the batch again and asks for the outcomes of these ids.
+      // For a batch that was sent twice, `TooOld` does not prove that nothing was written: the first copy may have
+      // taken effect. So the call fails with an unknown outcome, and the engine then asks for the outcomes of these
+      // ids.
       if (isResent && replies.some(({ _tag }) => _tag === "TooOld"))
         throw new CallFailed(true, outcomeForgotten(storeLabel))
       return replies

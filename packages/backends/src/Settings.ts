@@ -11,7 +11,10 @@ import * as SchemaIssue from "effect/SchemaIssue"
 import * as Struct from "effect/Struct"
 import * as Limits from "@weft/domain/core/commits/Limits"
 
-/** A Schema for each option, except those that only code can give. So a new option without a setting does not compile. */
+/**
+ * The type of an object that has a Schema for each option, except for the options that only code can give. If you add
+ * an option and forget its setting, a check against this type does not compile.
+ */
 export type FieldsFor<Options, OnlyInCode extends keyof Options = never> = Record<
   Exclude<keyof Options, OnlyInCode>,
   Schema.Top
@@ -85,7 +88,7 @@ export const Pem = Schema.NonEmptyString.pipe(
     decode: SchemaGetter.transformEffect((given: string) =>
       Effect.try({
         try: () => (isPem(given) ? given : readFileSync(given, "utf8")),
-        // Not the error itself, which repeats what may be a key.
+        // The error of `readFileSync` is left out. It repeats the given text, which may be a private key.
         catch: () => new SchemaIssue.InvalidValue({ message: notPem })
       })
     ),
@@ -111,7 +114,8 @@ export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
     if (outer === undefined || inner === undefined) settings.set(name, value)
     else {
       const before = settings.get(outer)
-      // A string that is also used as a group stays apart, so that the Schema refuses one of them.
+      // In `a=1&a.b=2`, `a` is both a value and a group. `a.b` then keeps its whole name, so that the Schema refuses
+      // one of the two.
       if (typeof before === "string") settings.set(name, value)
       else settings.set(outer, { ...(before as object | undefined), [inner]: value })
     }

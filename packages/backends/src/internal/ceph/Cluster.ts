@@ -159,7 +159,8 @@ export class Cluster {
   ): Promise<ReadonlyArray<QueryResult> | number> {
     const { lib } = this
     const op = lib.read()
-    // For each query, the library writes a pointer and a flag here. It does so later, so this can't be a Buffer.
+    // For each query, the library writes a pointer to the results and a flag for `hasMore` into this memory. It does so
+    // after the call has returned, so the memory comes from koffi, and is not a JavaScript Buffer.
     const out = lib.koffi.alloc("uint8_t", 16 * queries.length)
     queries.forEach((query, i) => this.addQuery(op, query, out + BigInt(16 * i)))
     try {
@@ -273,8 +274,9 @@ export class Cluster {
   }
 
   /**
-   * Names or values as C arrays, which the library copies before its call returns. All bytes are in one block, because
-   * only what a call gets as an argument is sure to stay in memory that long.
+   * Turns names or values into the two C arrays that librados expects: one of pointers and one of lengths. The library
+   * copies the bytes before its call returns. The arrays and the bytes that they point to share one Buffer, because
+   * only a Buffer that is an argument of the call is sure to stay in memory until then.
    */
   private toCArrays(parts: ReadonlyArray<string | Uint8Array>): {
     readonly pointers: Buffer

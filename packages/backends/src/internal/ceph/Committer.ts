@@ -43,9 +43,11 @@ const lossesBeforeLease = 2
 const stallBackoffMillis = 50
 
 /**
- * The list of shards after a flush or a split, and the log row up to which they are complete. It takes effect when the
- * next commit writes it to the head. `shardState` is that of the local state from which it was computed. If the local
- * state has another one by then, the layout is outdated, and is dropped.
+ * A *layout*: the list of shards after a flush or a split, and the log row up to which they are complete. It takes
+ * effect when the next commit writes it to the head object.
+ *
+ * `shardState` is the value of `LocalState.shardState` at the time when the layout was computed. If that value has
+ * changed by the next commit, the shards have changed meanwhile. The layout is then outdated, and is dropped.
  */
 export interface Layout extends Pick<Head, "flushedTo" | "shards"> {
   readonly shardState: object
@@ -79,7 +81,10 @@ export class Committer {
   private readonly options: Options
   private readonly writer = new LogWriter()
   private queue: Array<QueuedBatch> = []
-  /** Callers of `commitLayout`. They are not in the queue, because a batch there may be waiting for their flush. */
+  /**
+   * The callers that wait for `commitLayout`. They don't wait in `queue`: a batch ahead of them could be waiting for
+   * the very flush that they want to record.
+   */
   private readonly layoutWaiters: Array<() => void> = []
   private isRunning = false
   private ended: StoreError | undefined
@@ -131,7 +136,7 @@ export class Committer {
       const batches = this.queue.splice(0, joinableCount(this.queue, this.parts.localState.limits.batchRequests))
       try {
         const { makeVisible, replies } = await this.commitInParts(joinBatches(batches), 0)
-        // One step, so that nobody reads a commit before its caller has the response.
+        // No `await` comes between these two lines, so nobody reads a commit before its caller has the response.
         makeVisible()
         splitReplies(batches, replies).forEach((own, i) => batches[i]!.respond(own))
       } catch (error) {
@@ -152,7 +157,7 @@ export class Committer {
     for (const resolve of waiters) resolve()
   }
 
-  /** Waits until the backlog admits a row of this size. */
+  /** Waits until flushes have made room in the log for a row of this size. Throws if they make no progress. */
   private async waitForFlush(rowBytes: number): Promise<void> {
     const { backlog, head, localState, logReader } = this.parts
     const { maxStallMillis, storeLabel } = this.options
@@ -171,8 +176,10 @@ export class Committer {
   }
 
   /**
-   * Commits requests in as many writes as their size needs. The first `known` of them have their outcomes already, so
-   * the store finds these by their ids, and their replies here don't count.
+   * Commits requests in as many writes as their size needs. If they don't fit into one write, it commits the first
+   * half, and then all of them again. `known` says how many requests an earlier write has decided. The store recognizes
+   * these by their ids, and does not apply them again. The caller keeps their earlier replies, and ignores the new
+   * ones.
    */
   private async commitInParts(requests: ReadonlyArray<CommitRequest>, known: number): Promise<Committed> {
     const last = requests.length - 1
@@ -192,8 +199,8 @@ export class Committer {
       }
       const middle = Math.ceil((known + requests.length) / 2)
       const first = await this.commitInParts(requests.slice(0, middle), known)
-      // The next part is checked against the first, so the first must be visible. A read that still waited for the
-      // hidden row would hold up that check.
+      // The next part is validated against the state after the first part, so the first must be visible now. Reads that
+      // have seen its row wait until `revealRow` (`Head.ts`), and would hold up that validation.
       first.makeVisible()
       this.parts.head.revealRow()
       const all = await this.commitInParts(requests, middle).catch((cause: unknown) => {
@@ -224,7 +231,8 @@ export class Committer {
         const { delta, head, loadCount, replies } = validated
         const isEmpty = delta.commits.length === 0 && !requests.some(({ seal }) => seal === true)
         if (isEmpty && (requests.length > 0 || this.validLayout === undefined)) {
-          // There is nothing to write, so no guard proves that the local state was current.
+          // There is nothing to write. Normally the write proves that the local state was current, because it fails
+          // otherwise. Without a write, the log must be read to be sure of these replies.
           if (!isCurrent) {
             await logReader.catchUpSafely()
             isCurrent = true
@@ -270,7 +278,8 @@ export class Committer {
       try {
         const { head, loadCount } = localState
         const applied = Apply.apply(localState, requests)
-        // A take may overwrite a cell. Its key is known only now.
+        // A take moves a cell to a new key, and may overwrite a cell there. That key is known only after `apply`, so
+        // its cell may have to be loaded, and the requests applied again.
         const targets = applied.replies.flatMap((reply) => (reply._tag === "Committed" && reply.taken?.flat()) || [])
         const missing = targets.map(({ key }) => key).filter((key) => !localState.has(key))
         if (missing.length === 0) return { ...applied, head, loadCount }
@@ -290,7 +299,7 @@ export class Committer {
     const { logReader, localState } = this.parts
     const { flushedTo, shards } = this.validLayout ?? head
     const keep = localState.index.firstToKeep(localState.limits.recentCommits, this.options.maxLogBytes)
-    // The cells of the first row must be in the shards.
+    // Only flushed rows may be deleted, so the oldest row that stays is never later than `flushedTo`.
     const first = keep === undefined ? head.first : Math.max(head.first, Math.min(keep, flushedTo))
     const next: Head = {
       ...head,
@@ -306,7 +315,7 @@ export class Committer {
     const code = await this.parts.head.append(head, next, body, remove)
     if (code < 0) this.parts.head.revealRow()
     const makeVisible = (): void => {
-      // If everything was read again in the meantime, the row was among it.
+      // If the whole log was loaded again meanwhile, or further rows were read, the local state has this row already.
       if (localState.loadCount === loadCount && localState.seq === head.seq) {
         localState.applyOwnCommit(delta, next, body.length)
         logReader.wake()

@@ -54,7 +54,8 @@ export class Flusher {
   private readonly lease: FlushLease
   private running: Promise<void> | undefined
   /**
-   * Shards that may be too large or empty. Each stays here until it is resized, because no later flush may touch it.
+   * Shards that may be too large, or empty. A shard stays in this set until it has been split or dropped, or is found
+   * to need neither. A later flush may never write to it again, and so would not notice it.
    */
   private readonly toResize = new Set<string>()
   private isClosed = false
@@ -72,17 +73,21 @@ export class Flusher {
     const { flushedTo, seq } = localState.head
     const isPeriodic = seq % this.options.flushRows === 0
     if (!isPeriodic && !backlog.isDue) return
-    // A holder that has died keeps the lease until another process has watched it for `leaseMillis`. If all processes
-    // are shorter than that, nobody would ever flush. So an overdue flush takes the lease at once.
+    // If the holder of the lease dies, another process normally takes over only after it has watched the lease for
+    // `leaseMillis`. If no process lives that long, nobody would ever flush. So an overdue flush takes the lease at
+    // once.
     const isOverdue = isPeriodic && seq - flushedTo > overduePeriods * this.options.flushRows
     this.running = this.lease
       .run(() => this.run(isPeriodic), isOverdue)
-      // The cells stay in the log, and the next flush has them.
+      // A failed flush loses nothing. The cells stay in the log, and the next flush copies them.
       .catch(() => {})
       .finally(() => (this.running = undefined))
   }
 
-  /** Waits for a flush, and records it. Else, if each process commits little, the log would grow without end. */
+  /**
+   * Waits for a running flush, and commits its layout. Normally the next commit would do that. Without this step,
+   * processes that each commit only a little would never record a flush, and the log would grow without end.
+   */
   async close(): Promise<void> {
     const { committer } = this.parts
     this.isClosed = true
@@ -97,19 +102,21 @@ export class Flusher {
     await logReader.catchUp()
     if (!isPeriodic && !backlog.isDue) return
     if (!(await this.flush())) return
-    // The next commit of this process may be far off, and other processes would wait or repeat the flush.
+    // Records the flush at once, instead of with the next commit of this process. That commit may be far off, and other
+    // processes would meanwhile wait for the flush, or repeat it.
     if (backlog.isDue) await committer.commitLayout()
     for (const object of this.toResize) {
       if (this.isClosed) return
       if (await this.resize(object)) this.toResize.delete(object)
-      // With random keys, all shards are full at about the same time. Writers must not wait for all these splits.
+      // Stops if commits are waiting for the next flush. With random keys, all shards become full at about the same
+      // time, and writers must not have to wait for all these splits.
       if (backlog.isFull) return
     }
   }
 
   /**
-   * Writes the backlog to the shards, and sets the next layout. Returns `false` if it has stopped halfway. `resized` are
-   * the shards that it has tried to split first.
+   * Writes the unflushed cells to the shards, and sets the next layout. Returns `false` if it has stopped halfway. A
+   * flush may first split a shard, and then start over. `resized` lists the shards for which it has done so already.
    */
   private async flush(resized: ReadonlyArray<string> = []): Promise<boolean> {
     const { cluster, committer, logReader, localState } = this.parts
@@ -121,23 +128,27 @@ export class Flusher {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return false
-      // A shard without a mark may have been dropped. A write would create it again, with only some of its cells.
+      // Reads the log again in two cases. If `mark.since` is above `seq`, the shard was written for a row that this
+      // process has not read. If the shard has no mark (`writes` is 0), it may have been dropped, and a write would
+      // create it again, with only some of its cells.
       if (writer.mark.since > seq || writer.mark.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
       if (localState.shardState !== shardState) return false
-      // A process puts off splits while writers wait, and a short process may end before it gets to them. So a shard
-      // that would overflow is split before it is written. The split gets only one try, because it keeps failing while
-      // the backlog deletes the upper half of the shard.
+      // A shard can be overdue for its split: a process puts off splits while writers wait, and a short-lived process
+      // may end before it gets to them. So a shard that would overflow is split before it is written. Each flush tries
+      // that only once for a shard. If the unflushed changes delete the upper half of the shard, the split has nothing
+      // to move, and would fail each time.
       if (this.wouldOverflow(writer, part) && !resized.includes(object)) {
         await this.resize(object)
         return !this.isClosed && this.flush([...resized, object])
       }
-      // If the log went back to an older copy, the shard does not have the rows that its mark names.
+      // If `mark.since` is still ahead of the log, the log was restored from an older copy. The row numbers in the mark
+      // then mean other rows than those of this log, so the flush stops.
       if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return false
       if (this.isLarge(writer) || (i > 0 && part.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
-    // A process may have ended before it could split or drop a shard. So each flush looks at one more.
+    // A process may have ended before it could split or drop a shard. So each flush also checks one random shard.
     const other = randomInt(shards.length)
     if (!parts.has(other)) this.toResize.add(shards[other]!.object)
     return true
@@ -151,7 +162,7 @@ export class Flusher {
       if (writer === undefined) return rangeOf(localState.head, object) === undefined
       const isEmpty = writer.mark.cells === 0 && object !== localState.head.shards[0]!.object
       if (!isEmpty && !this.isLarge(writer)) return true
-      // Records the flush, since the next layout would replace it.
+      // Commits the layout of the flush first. The split or drop sets a layout of its own, which would replace it.
       if (committer.validLayout !== undefined) await committer.commitLayout()
       if (isEmpty) return this.dropIfEmpty(object)
       const created = await this.split(writer)
@@ -178,7 +189,8 @@ export class Flusher {
     // back. So they are removed first.
     const before = await this.trim(head.shards[index - 1]!.object)
     if (before === undefined || localState.shardState !== shardState) return false
-    // A paused flush that began before that split could still write such cells. The fence makes its writes fail.
+    // Another process may be paused in a flush that began before that split, and could still write such cells. `fence`
+    // changes the mark of the shard, so the writes of that flush fail.
     if (!(await before.fence(head.seq))) return false
     committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(index, 1), shardState }
     await committer.commitLayout()
@@ -205,8 +217,9 @@ export class Flusher {
   private async trim(object: string): Promise<ShardWriter | undefined> {
     const { cluster, localState, logReader } = this.parts
     const writer = await ShardWriter.open(cluster, object)
-    // The shard gets keys back when the next one is dropped. The log is read after the mark, so either the log tells of
-    // that, or a flush of such keys changes the mark and stops the writer.
+    // The order matters: first the mark, then the log. If the next shard is dropped, this one gets its keys, and their
+    // cells must not be removed. A drop before the read of the log shows in the log. After a later drop, a flush of
+    // those keys changes the mark, so that the writes of `writer` fail.
     await logReader.catchUp()
     const { head, loadCount } = localState
     const range = rangeOf(head, object)
@@ -276,8 +289,9 @@ export class Flusher {
   }
 
   /**
-   * Brings the new shard up to date, and commits that it exists. Starts again if another process has flushed. After
-   * `"failed"`, the new shard is never used. After `"unknown"`, it may be.
+   * Brings the new shard up to date, and commits a layout that includes it. Starts again if another process has flushed
+   * meanwhile. The result `"failed"` means that no layout will ever include the new shard, so the caller may delete it.
+   * After `"unknown"`, a layout may include it.
    */
   private async commitSplit(
     old: ShardWriter,
@@ -301,8 +315,9 @@ export class Flusher {
         .entries()
         .filter(({ key }) => start <= key && key < end)
       if (changes.length > 0 && !(await created.flush(changes, head.seq))) return givenUp
-      // A split that moves nothing would be repeated without end. And an empty shard can be dropped without a write to
-      // it, so this loop would not notice, and commit it a second time.
+      // Gives up if the new shard is empty, for two reasons. A split that moves nothing would be repeated without end.
+      // And another process can drop an empty shard without writing to it. This loop would not notice that, and would
+      // commit the dropped shard a second time.
       if (created.mark.cells === 0) return givenUp
       const shards = head.shards.toSpliced(range.index + 1, 0, { start, object: created.object })
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }

@@ -43,8 +43,8 @@ export class HeadObject {
   }
 
   /**
-   * Delays reads of this process that see a row, until `revealRow`. So the caller of a commit gets its response before
-   * anybody can read what it wrote.
+   * Hides the row with this tag from this process until `revealRow` is called: a read that finds the row waits until
+   * then. So the caller of a commit gets its response before anybody in this process can read what it wrote.
    */
   hideRow(tag: string): void {
     this.hiddenRow = { tag, waiting: [] }
@@ -78,7 +78,7 @@ export class HeadObject {
           return { from, rows, head }
         }
         const seq = seqOf(name)
-        // The log was cut between two pages, so the rows so far do not lead to the head.
+        // Old rows were deleted between two pages of this read, so there is a gap after the rows so far. Drop them.
         if (rows.at(-1)?.seq !== seq - 1) rows.length = 0
         rows.push(decodeRow(seq, value))
         after = name
@@ -99,9 +99,9 @@ export class HeadObject {
   }
 
   /**
-   * Appends a row if the head still is `before`, and no other process has the writer lease. Ends the lease of this process.
-   * `before` is `undefined` for a new store. With `endsAnyLease`, it does not matter who has the lease: that process may have
-   * died. Returns a result code (see `outcomeOf`).
+   * Appends a row, if the head is still `before` and no other process has the writer lease (`WriterLease.ts`). `before`
+   * is `undefined` for a new store. If this process has the lease, the write ends it. With `endsAnyLease`, the write
+   * also ignores and ends the lease of another process, which may have died. Returns a result code (see `outcomeOf`).
    */
   async append(
     before: Head | undefined,
@@ -124,14 +124,15 @@ export class HeadObject {
       remove: isOurLease || endsAnyLease ? [...remove.map(rowName), leaseName] : remove.map(rowName)
     })
     if (isOurLease) lease.markEnded()
-    // The object was deleted, and its guard with it.
+    // If the object was deleted, its guard is gone, too. That is reported like a guard that does not match.
     return before !== undefined && code === codes.notFound ? codes.canceled : code
   }
 }
 
 /**
- * What shows that the head still is `before`. The guard is the tag of the last row, or the name of the process that has
- * the lease. Then it does not show which row is the last, so the head itself is checked, too.
+ * Returns the checks with which a write makes sure that the head is still `before`. Normally it is enough to compare
+ * the guard, which is the tag of the last row. But while a process has the writer lease, the guard is the name of that
+ * process, and says nothing about the last row. The write then compares the entry with the head itself.
  */
 const checksOf = (
   before: Head | undefined,

@@ -56,7 +56,7 @@ export class LocalState implements Apply.View {
   head: Head = noHead
   /** Number of the last log row that no crash can undo. */
   safeSeq = 0
-  /** How often the whole log was loaded. Row numbers from before and after a load don't compare. */
+  /** How often the whole log was loaded. After a load, a row number may mean another row than before. */
   loadCount = 0
   /**
    * An empty object that is only compared by identity. It is replaced whenever a flush, a split or a drop changes the
@@ -69,7 +69,7 @@ export class LocalState implements Apply.View {
   foreignRows = 0
   /** Set if commits that this process has seen were lost. Their highest version. */
   lostVersion: Version.Version | undefined
-  /** The last loss. It stays when the new epoch has begun. */
+  /** How commits were lost the last time that happened. Unlike `lostVersion`, it stays set in the new epoch. */
   loss: LostCommits | undefined
   readonly unflushed: Unflushed = new Unflushed()
   readonly index: LogIndex = new LogIndex()
@@ -77,8 +77,9 @@ export class LocalState implements Apply.View {
   /** The cache of cells and ranges that were read from the shards. Each later commit updates it. */
   private readonly known: KnownRows
   /**
-   * The readers in progress, the oldest first. `since` is the count of the cache's overflows when a reader began. If
-   * the cache overflows twice during one read, it grows, so that the read can end (`KnownRows.addRead`).
+   * The reads in progress, the oldest first. The cache *overflows* when it is full and has to drop cells. `since` is
+   * the number of overflows at the start of a read. If the cache overflows twice during one read, it grows, so that it
+   * can hold all cells of that read at once (`KnownRows.addRead`).
    */
   private readonly readers = new Set<{ readonly since: number }>()
   recent: RecentCommits
@@ -107,7 +108,9 @@ export class LocalState implements Apply.View {
     return this.unflushed.get(key) !== undefined || this.known.has(key)
   }
 
-  /** The cell of a key that is in memory, or that an append makes. */
+  /**
+   * The cell of a key that is in memory (see `has`). For the new key of an append, it correctly returns `undefined`.
+   */
   cell(key: Key): Cell | undefined {
     const change = this.unflushed.get(key)
     return change === undefined ? this.known.get(key)?.cell : change.cell
@@ -194,6 +197,8 @@ export class LocalState implements Apply.View {
   /** Takes over new rows. Returns `false` if they don't continue the known ones. Then everything must be read again. */
   applyRows({ from, head, rows }: Rows, isSafe: boolean): boolean {
     if (head.place !== this.head.place) return false
+    // A slow read can return an older head than another read has already applied. That is harmless, unless the head is
+    // older than the row at which this read began: then the log has gone back.
     if (head.seq < this.seq) return head.seq >= from
     const next = rows.filter(({ seq }) => seq > this.seq)
     let { seq, tag } = this.head
@@ -210,14 +215,15 @@ export class LocalState implements Apply.View {
     return true
   }
 
-  /** Starts from a complete log. */
+  /** Replaces all that this process knows by a complete log. Notices if that log lacks commits that it has seen. */
   loadLog({ head, rows }: Rows): void {
     const first = rows[0]!
     const known = rows.find(({ seq }) => seq === this.seq)
     const isContinued = this.seq < first.seq ? head.version >= this.version : known?.tag === this.head.tag
     if (this.loadCount > 0 && !(isContinued && head.place === this.head.place)) {
       this.lostVersion = Math.max(this.lostVersion ?? Version.none, this.version)
-      // Two processes may create the store at once, and the first row has no commits.
+      // If this process has seen only the first row, it has lost nothing: that row has no commits. This happens when
+      // two processes create the store at once.
       if (this.seq > 1) this.loss = { kind: first.seq === 1 && first.version > this.version ? "emptied" : "wentBack" }
     }
     if (this.lostVersion !== undefined && Version.epochOf(head.version) > Version.epochOf(this.lostVersion))
@@ -269,7 +275,9 @@ export class LocalState implements Apply.View {
     const { commits, outcomes } = decodeBatch(body, "views")
     for (const commit of commits) {
       const { id, resolvedBelow, version } = commit
-      // The values stay in their row, which only `recent` and `unflushed` keep, and both for a limited time.
+      // The values of `commit` share the memory of the log row. `recent` and `unflushed` may keep them that way,
+      // because they do so for a limited time. The cache gets copies (`detached`), so that it does not keep the row
+      // alive.
       if (version > this.version) this.applyCommit(commit, seq, detached)
       this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
     }

@@ -4,9 +4,10 @@
  *
  * The commits are in the rows of a log, one row for each write. A row is *safe* once no crash can undo it.
  *
- * A read that waits for incomplete writes returns only safe rows. But many writers can delay it without end. So after a
- * moment the log is also read without waiting. Then the last row may still be undone. It is safe as soon as another row
- * follows it, because guarded writes to one object never overlap.
+ * Ceph offers two ways to read the log. A read that waits for incomplete writes returns only safe rows, but many
+ * writers can delay it without end. So if it takes more than a moment, this class also reads without waiting. A crash
+ * may still undo the last row of such a read. That row is safe as soon as another row follows it, because Ceph
+ * completes one write of the log before it begins the next.
  *
  * The log is in the *head* object (`headCodec.ts`). If the rows there don't continue those that this process knows, it
  * loads the whole log again. `LocalState.loadCount` counts these loads, so a changed count says that earlier row
@@ -34,8 +35,9 @@ const rereadMillis = 1
 const pollMillis = 500
 
 /**
- * Shortest time between two notifications, in milliseconds. One costs as much as a commit. The second value applies
- * while nobody listens. So a process that begins to wait may hear of the first commit that much later.
+ * Shortest time between two notifications, in milliseconds. A notification costs as much as a commit.
+ * `announceAloneMillis` applies while no process watches. So a process that begins to wait may hear of the first commit
+ * that much later.
  */
 const announceMillis = 5
 const announceAloneMillis = 50
@@ -43,7 +45,7 @@ const announceAloneMillis = 50
 /** A notification without a response counts as lost after this time, in milliseconds. */
 const lostMillis = 5000
 
-/** Notifications without a response. A dead watcher holds them up. */
+/** The most notifications that may wait for a response at once. A dead watcher delays these responses. */
 const maxAnnouncements = 8
 
 /** Backoff before a lost watch is renewed, in milliseconds. */
@@ -77,9 +79,12 @@ export class LogReader {
   /** Whether another process has heard the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
-  /** Set while the head is that of another store. */
+  /** The error of `requireOwnStore`, while another store is found under the name of this one. */
   private refusal: unknown
-  /** Called when the head has another name than before. Rejects unless the store was restored there. */
+  /**
+   * Called when the head has another `place` than before, so that it may belong to another store. Rejects if it does,
+   * and resolves if it is this store, restored from a backup.
+   */
   requireOwnStore: () => Promise<void> = () => Promise.resolve()
 
   constructor(cluster: Cluster, head: HeadObject, localState: LocalState, storeLabel: string) {
@@ -181,7 +186,7 @@ export class LogReader {
       void this.watch()
     }
     await this.cluster.write(notifiedObject, { create: true, expect: [], put: [] })
-    // The connection may be closed by now. The library would crash.
+    // The connection may have been closed during the write. A call of the library would then crash the process.
     if (this.isClosed) return
     const code = await this.cluster.watch(notifiedObject, onNotified, onWatchLost)
     if (code < 0) onWatchLost()
@@ -190,7 +195,8 @@ export class LogReader {
   }
 
   private async readSafely(): Promise<void> {
-    // A read that is in flight may have begun before this call.
+    // Starts a read that waits for writers, unless one is in flight. The result of that one can't be used, because it
+    // may have begun before this call.
     const waiting = this.waitingRead === undefined ? [this.readAfterWriters()] : []
     let isOver = false
     await Promise.race([...waiting, this.readPastWriters(() => isOver)]).finally(() => (isOver = true))
@@ -204,7 +210,8 @@ export class LogReader {
     await this.readHead(locking.skip)
     const { loadCount, seq } = localState
     while (!isOver() && localState.loadCount === loadCount && localState.safeSeq < seq) {
-      // The read that waits may have ended before row `seq` came, and perhaps no other row follows.
+      // A row becomes safe when another row follows it, but perhaps none does. So a read that waits for writers is
+      // needed, too. The earlier one may have ended before row `seq` was written.
       await Promise.race([this.readAfterWriters(), sleep(rereadMillis)])
       if (localState.safeSeq < seq) await this.readHead(locking.skip)
     }
@@ -243,7 +250,8 @@ export class LogReader {
       if (rows === undefined) {
         const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version, Date.now())
         const shards = [{ start: "", object: `cells-${randomBytes(9).toString("base64url")}` }]
-        // Under the old name, the other processes of an emptied store go on, too.
+        // If the store was emptied, it is created again with its earlier `place`. So the other processes that have it
+        // open recognize it, and go on.
         const place = localState.head.place || randomBytes(12).toString("base64url")
         await this.append(undefined, { place, seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
         continue
@@ -257,7 +265,10 @@ export class LogReader {
     }
   }
 
-  /** A poll has no caller to tell, so the streams that wait must wake for the error. */
+  /**
+   * Keeps the error of `requireOwnStore`, and wakes the callers of `waitForChange`, so that they get it. The read that
+   * has found the other store may be a poll in the background, whose errors reach nobody.
+   */
   private readonly refuse = (error: unknown): never => {
     this.refusal = error
     this.wake()

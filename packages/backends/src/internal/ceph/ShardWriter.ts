@@ -71,7 +71,8 @@ export class ShardWriter {
         else put.push([cellName(key), encodeCell(cell)])
         size += cell?.value.size ?? 0
       }
-      // Flushes overlap and stop halfway, so the log does not tell which of the cells the shard has.
+      // The mark counts the cells and bytes of the shard, so the write must know which cells it replaces. The log can't
+      // tell that, because flushes may overlap or stop halfway. So these cells are read.
       const replaced = await this.read({ names: [...put.map(([name]) => name), ...remove] })
       const flushedTo = from === changes.length ? seq : this.mark.flushedTo
       const since = Math.max(this.mark.since, seq)
@@ -88,13 +89,17 @@ export class ShardWriter {
       if (page === undefined) return false
       if (page.entries.length === 0) return true
       const remove = page.entries.map(([name]) => name)
-      // A process that does not know of the other shards yet must not look for these keys here.
+      // Raising `since` makes a process that has not read row `seq` read the log first. Otherwise it would look for
+      // these keys here, and take them for absent.
       const since = Math.max(this.mark.since, seq)
       if (!(await this.write({ put: [], remove }, page.entries, { ...this.mark, since }))) return false
     }
   }
 
-  /** Stops the flushes in progress. A process that begins one later must know log row `seq`. */
+  /**
+   * Changes only the mark, so that the next write of each flush in progress fails. A process that begins a flush later
+   * must first have read log row `seq`.
+   */
   fence(seq: number): Promise<boolean> {
     return this.write({ put: [] }, [], { ...this.mark, since: Math.max(this.mark.since, seq) })
   }

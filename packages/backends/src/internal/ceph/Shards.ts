@@ -32,7 +32,7 @@ import { afterAllKeys } from "./Unflushed.ts"
 /** Entries that a Ceph storage server (OSD) returns at most. */
 const maxEntries = 1024
 
-/** Cells that a read loads beyond its limit, if it continues an earlier one. */
+/** If the first part of a range is in memory already, a read loads this many cells more than its limit. */
 const readAheadCells = 16
 
 /** The keys from `start` up to `end` in the shard `object`. */
@@ -107,10 +107,12 @@ export class Shards {
     while (localState.range(range) === undefined) {
       const isReverse = range.reverse === true
       const missing = localState.firstMissing(range)
-      // Reads on beyond the end of what is missing, because single cells in memory leave many small gaps.
+      // Reads from the first gap to the end of the range, and not only to the end of that gap. Single cells in memory
+      // leave many small gaps, each of which would need a read.
       const start = isReverse ? range.start : missing.start
       const end = isReverse ? missing.end : range.end
-      // A consumer that has used up the known items of a queue will soon want more.
+      // If the first part of the range is in memory, the caller is probably working through it, like the consumer of a
+      // queue. It will soon want more, so this reads ahead.
       const isContinued = start !== range.start || end !== range.end
       pageSize ??= new PageSize((range.limit ?? Infinity) + (isContinued ? readAheadCells : 0))
       const { shards } = localState.head
@@ -141,7 +143,7 @@ export class Shards {
     const last = await this.findLast(part, pageSize.next)
     if (last === undefined) return
     let { start } = last
-    // One more cell shows that the part has ended.
+    // Asks for one more cell than `findLast` has counted, so that the same read shows where the part ends.
     for (let max = last.cells + 1; start < part.end && this.localState.shardState === shardState; max = pageSize.next) {
       const loaded = await this.loadFirst({ ...part, start }, max)
       if (loaded === undefined) return
@@ -151,8 +153,10 @@ export class Shards {
   }
 
   /**
-   * Finds where the last cells of a part begin, at most `max` of them, and reads no values. The index gives a key near
-   * that place, and the names after it give the place itself. Only the cost of a read depends on the result.
+   * Finds the key at which the last `max` cells of a part begin, without reading values. Ceph can only read forwards.
+   * So each shard has an index that lists some of its keys in descending order (`omapKeys.ts`). That index gives a key
+   * near the wanted one, and the names of the cells after it give the exact one. An inexact result only makes the read
+   * more expensive, and never wrong.
    */
   private async findLast(
     { end, object, start }: Part,
@@ -191,13 +195,14 @@ export class Shards {
       await this.logReader.catchUp()
       return undefined
     }
-    // It was dropped, unless nothing was written to it yet.
+    // The object is missing: the shard was dropped, or nothing was written to it yet. The log tells which.
     if (result === codes.notFound) await this.logReader.catchUp()
     const [first, found] = typeof result === "number" ? [nothing, nothing] : result
     const mark = decodeMark(first!.entries[0]?.[1])
     if (mark.since > localState.seq) {
       await this.logReader.catchUp()
-      // Only rows of the log are flushed, so the log went back to an older copy.
+      // The shard was written for a row that the log does not have even now. So the log was restored from an older copy
+      // than the shard.
       if (mark.since > localState.seq) throw partlyRestored(this.storeLabel)
       return undefined
     }

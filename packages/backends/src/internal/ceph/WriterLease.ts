@@ -81,7 +81,7 @@ export class WriterLease {
       })
       this.isOurs = code >= 0
       await readHead()
-      // The write has failed, though the holder is the same. The commit goes on without the lease.
+      // The write has failed, although no other process has taken the lease. The commit then goes on without it.
       if (code < 0 && this.holder === holder) return
     }
   }
@@ -104,7 +104,8 @@ export class WriterLease {
     if (!this.isOurs || head === undefined) return
     this.isOurs = false
     void this.cluster.write(this.object, {
-      // The guard may only become the tag of the last row. Otherwise a process that does not know that row could write.
+      // Ending the lease sets the guard back to `head.tag`. That must be the tag of the last row, so the head is
+      // compared, too. With an older tag as the guard, a process that has missed the last row could write.
       expect: [
         [leaseName, this.own],
         [headName, encodeHead(head)]

@@ -152,7 +152,10 @@ const open = async (): Promise<Librados> => {
   }
 }
 
-/** Not a constant text, so that neither bundlers nor type checks need the package. No bundle can contain it. */
+/**
+ * The name is in a variable, so that neither bundlers nor type checks look for the optional package. It has native
+ * code, which no bundle can contain.
+ */
 const koffiName: string = "koffi"
 
 const importKoffi = async (): Promise<Koffi> => {

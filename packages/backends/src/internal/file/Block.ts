@@ -71,7 +71,10 @@ export class Block {
     return makeCell(new Value(from.view(head >>> 1).slice()), version)
   }
 
-  /** The body with a new cell for a key of this range. Decodes no other cell. Valid until the next body is made. */
+  /**
+   * Returns a copy of the body in which `key` has this cell. The key must be in the block's range. Decodes no other
+   * cell. The result is in a shared buffer, so it is valid only until the next call of `bodyWith` or `encodeBlock`.
+   */
   bodyWith(key: Key, cell: Cell): Buffer {
     const { body } = this
     const { at, isFound, sharedAfter, sharedBefore, versionBefore } = this.placeOf(key)
@@ -92,7 +95,8 @@ export class Block {
     writeHead(cell.value.size, cell.version, versionBefore)
     writer.value(cell.value)
     if (from.at < body.length) {
-      // The next cell follows another key and another version now.
+      // A cell is encoded relative to the key and the version of the cell before it. The next cell now follows the new
+      // one, so its key and its head are written again. The rest of the block is copied.
       const shared = from.varint()
       const rest = from.varint()
       const gained = isFound ? 0 : sharedAfter - shared
@@ -114,7 +118,7 @@ export class Block {
   private placeOf(key: Key): Place {
     const { body } = this
     const from = new ByteReader(body, this.cellsAt)
-    // The key before is at most `key`.
+    // The key before the current cell, at first `start`, is never above `key`. These two share so many bytes.
     let sharedBefore = sharedLength(key, this.start)
     let versionBefore = -1
     while (from.at < body.length) {
@@ -158,7 +162,8 @@ export class Block {
   /** Decodes up to `limit` of the cells between two offsets. */
   private decode(first: number, last: number, limit: number): Array<Entry> {
     const from = new ByteReader(this.body, 1)
-    // Keys are read in a chain, which `start` begins.
+    // Each key is stored relative to the key before it, and the first one relative to `start`. So `start` is read
+    // first.
     from.passKey()
     from.at = this.cellsAt
     const entries: Array<Entry> = []

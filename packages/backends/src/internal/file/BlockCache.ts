@@ -17,7 +17,7 @@ import type { Block } from "./Block.ts"
 const blockBytes = 400
 const entryBytes = 300
 
-/** A read of a part of a block counts as this much of a scan. A page of an index needs about that share of its cells. */
+/** Reading a part of a block adds this much to its `scans`. A page of an index reads about an eighth of a block. */
 const partialScan = 1 / 8
 
 interface Cached {
@@ -27,7 +27,7 @@ interface Cached {
    * decoded once.
    */
   entries: ReadonlyArray<Entry> | undefined
-  /** How often ranges have read the block. */
+  /** How often reads of ranges have scanned the block. Reading the whole block counts as 1. */
   scans: number
   bytes: number
 }

@@ -31,7 +31,10 @@ export const defaultWalPages = 1000
 
 type Row = ReadonlyArray<unknown>
 
-/** An empty Buffer may have no memory, and SQLite would take it for NULL. */
+/**
+ * The empty key, as a part of a longer Buffer. A Buffer that is allocated empty may have no memory at all, and SQLite
+ * would then take it for NULL.
+ */
 const noBytes = Buffer.alloc(1).subarray(0, 0)
 const keyBytes = (key: Key): Buffer => (key === "" ? noBytes : Buffer.from(key, "latin1"))
 
@@ -48,7 +51,10 @@ const selectBlockBefore = `SELECT sum, body ${fromBlockBefore}`
 const soundBlock = (row: Row | undefined): Block | undefined =>
   isUint8Array(row?.[1]) && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
 
-/** A block has its range in its body. So a corrupted index cannot hide a key by leading to another block. */
+/**
+ * Returns the block of a row, if it is sound and its range has `key`. The range is in the checksummed body. So if a
+ * corrupted index of SQLite leads to the wrong block, the key does not just look absent.
+ */
 const blockWith = (key: Key, row: Row | undefined): Block | undefined => {
   const block = soundBlock(row)
   return block !== undefined && block.start <= key && key < block.end ? block : undefined
@@ -122,8 +128,9 @@ export class Database {
   }
 
   /**
-   * Records within a synced transaction that unsynced commits may follow. Call the result after the commit. `undefined`
-   * if that is recorded already, or if there is no write-ahead log.
+   * Records in the file that commits without a sync may follow. Call it within a transaction that is synced, and call
+   * the returned function after that transaction has committed. Returns `undefined` if this is recorded already, or if
+   * there is no write-ahead log.
    */
   allowUnsynced(): (() => void) | undefined {
     if (this.journal !== "wal" || this.isUnsyncedAllowed) return undefined
@@ -189,6 +196,7 @@ export class Database {
   }
 
   lastLogRow(): LogRow {
+    // `closedAt` is the last row as of the last clean close. If corruption hides that row, reading it throws.
     return this.logRow(Math.max(this.lastSeq(), closedAt(this.db)))
   }
 
@@ -232,8 +240,8 @@ export class Database {
    * checkpoint.
    */
   countLogRow({ body }: LogRow): void {
-    // A large row has pages of its own, a small one shares a page. A new page also changes the tree, the page map and
-    // the header.
+    // This is an estimate. A large row has pages of its own, and a small one shares a page. Each new page also changes
+    // up to three others: a page of SQLite's tree, its map of pages, and the header of the file.
     const pages = body.length / this.pageBytes
     this.loggedPages += pages + 1 + Math.min(3, 3 * pages)
   }
@@ -296,7 +304,8 @@ export class Database {
   }
 
   /**
-   * Like `blockBefore`, but returns `undefined` if the block is corrupted, or larger than a page without its bounds.
+   * Like `blockBefore`, but returns `undefined` if the block is corrupted or large. A block is large if its body, not
+   * counting its start and end keys, exceeds a page.
    */
   smallBlockBefore(end: Key): Block | undefined {
     const sql = `SELECT sum, CASE WHEN length(body) <= ? + length(start) THEN body END ${fromBlockBefore}`
@@ -331,7 +340,7 @@ export class Database {
    */
   condemnBlockAt(key: Key): void {
     const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
-    // The block before a missing one is sound.
+    // If the block of `key` is missing altogether, the query finds the block before it. That one is sound, and stays.
     if (row === undefined || (soundBlock(row)?.end ?? afterAllKeys) <= key) return
     this.prepare("UPDATE blocks SET sum = -1 WHERE rowid = ?").run(Number(row[2]))
   }
@@ -361,7 +370,7 @@ export class Database {
     try {
       if (this.files.areInPlace() && !this.isFailed) this.runSync(() => finishIfLast(this.db, this.path))
     } catch {
-      // `isFailed` is true now.
+      // The sync has failed. `runSync` has reported that, and the file is closed as it is.
     }
     this.disconnect()
   }

@@ -34,7 +34,10 @@ import { placeNameOf } from "./openFile.ts"
 /** Log rows that one query reads. */
 const rowsPerQuery = 256
 
-/** Memory for the keys of recent commits, in bytes. With more, the keys of a bulk load would reach V8's old generation. */
+/**
+ * Memory for the keys of recent commits, in bytes. With a higher limit, the keys of a bulk load would live long enough
+ * for V8 to move them to its old generation, where they stay long after they are garbage.
+ */
 const maxRecentKeyBytes = 1024 * 1024
 
 /** How much of the log is read when the store is opened, in bytes, unless more of it is unflushed. */
@@ -111,7 +114,10 @@ export class FileStore implements Apply.View {
     return this.unflushed.get(key) ?? this.table.cachedCell(key)
   }
 
-  /** Reads for the engine. They query the file only if no other process has committed since `version`. */
+  /**
+   * Returns the synchronous reads that the engine uses. They query the file only if no other process has committed
+   * since `version`. Each such query thus confirms that `version` is still current, and `confirmations` counts them.
+   */
   readCache(writer: { readonly isCurrent: boolean }): ReadCache {
     let confirmations = 0
     return {
@@ -164,8 +170,9 @@ export class FileStore implements Apply.View {
   /** Reads current cells and ranges. Checks the log first, and queries only what is not in memory. */
   read({ at, keys, ranges }: Commit.ReadRequest): Commit.ReadReply {
     if (!this.isStale) {
-      // If everything is in memory, a single query shows that it is current. What was found is returned as it is: the
-      // cache may have dropped some of it meanwhile, and the file may have a newer version of that.
+      // If everything is in memory, a single query shows that it is current. The cells that were found are returned
+      // without a second lookup. The cache may have dropped some of them meanwhile, and a lookup in the file could then
+      // return a newer version.
       const cells = keys.map((key) => this.cachedCell(key)).filter((cell) => cell !== "unknown")
       const entries = ranges.map((range) => this.cachedRange(range)).filter((range) => range !== undefined)
       if (cells.length === keys.length && entries.length === ranges.length && this.database.lastSeq() === this.seq)
@@ -211,7 +218,8 @@ export class FileStore implements Apply.View {
       })
       // A seal is a request that fixes the outcome of an id as rejected. That outcome must last, so it needs a log row.
       const hasSeal = batches.some((batch) => batch.some(({ seal }) => seal === true))
-      // Rejections are kept in memory only. If a request is sent again, it comes through this process.
+      // If all requests were rejected, nothing is written. Their outcomes are kept in memory only. That is enough,
+      // because a request that is sent again comes through this same process.
       if (!hasSeal && deltas.every(({ commits }) => commits.length === 0)) database.rollback()
       else {
         const updateReadCache = this.appendLogRow(deltas)
@@ -230,7 +238,10 @@ export class FileStore implements Apply.View {
     }
   }
 
-  /** A request that began long ago may have its outcome in a row that was not read. This reads the whole log then, once. */
+  /**
+   * Reads the outcomes of the whole log, if a request is so old that its outcome may be in a row that was skipped at
+   * opening (`lastUnread`). This happens at most once.
+   */
   private readOlderOutcomes(batches: ReadonlyArray<ReadonlyArray<Commit.CommitRequest>>): void {
     const { lastUnread, log } = this
     if (lastUnread === undefined || lastUnread.seq <= log.first.seq) return
@@ -244,8 +255,9 @@ export class FileStore implements Apply.View {
   }
 
   /**
-   * Adds a row to the log. Takes a step of a flush if one is due, or with `flushAll` the whole flush, and deletes old
-   * rows. The read cache already has the changes of the row. Call the result after the commit.
+   * Adds a row to the log, and deletes old rows. It also takes a step of a flush if one is due, or does the whole flush
+   * with `flushAll`. The read cache already has the changes of the row. Returns a function that tells the read cache of
+   * the row and of the flush. Call it after SQLite has committed.
    */
   private appendLogRow(deltas: ReadonlyArray<LoggedDelta>, flushAll = false): () => void {
     const { unflushed } = this
@@ -255,7 +267,8 @@ export class FileStore implements Apply.View {
     const isDue =
       unflushed.isStepDue(body.length) ||
       (toKeep !== undefined && toKeep > this.flushedTo) ||
-      // Otherwise the next process that opens the file would have to decode the whole load.
+      // A bulk load also makes a flush due. While its row counts as unflushed, each process that opens the file has to
+      // decode the whole load.
       deltas.some(({ omitNewValues }) => omitNewValues === true)
     const endOfStep = isDue && !flushAll ? unflushed.endOfStep(unflushedChanges(deltas)) : undefined
     let { flushedTo } = this
@@ -345,7 +358,8 @@ export class FileStore implements Apply.View {
     this.unflushed.clear()
     const last = log.load()
     this.flushedTo = last.flushedTo
-    // A new request has the last version as its base. So all outcomes at that version are read.
+    // The rows that `isOld` accepts are skipped. Rows at the last version are never skipped: new requests have that
+    // version as their base, and would otherwise make `readOlderOutcomes` read the whole log.
     const isOld = (row: LogPosition): boolean =>
       row.seq <= last.flushedTo && row.version < last.version && log.bytesFrom(row) > recentLogBytes
     const { seq, version } = database.logRow(Math.min((log.newest(isOld) ?? log.first).seq, last.flushedTo))
@@ -353,7 +367,8 @@ export class FileStore implements Apply.View {
     this.seq = seq
     this.restartAt(version)
     this.outcomes = new Outcomes(this.limits, version)
-    // The read cache has no older cells that flushed rows could change, so their keys are enough.
+    // Of the rows that are flushed already, only the keys are decoded. The table has their cells, and the read cache is
+    // empty, so there is no cached cell to update.
     for (const row of database.logFrom(seq)) this.applyLogRow(row, row.seq > last.flushedTo ? "views" : "keys")
     if (this.seq < last.seq) database.refuseLogRow(this.seq + 1)
     this.isStale = false
@@ -385,6 +400,8 @@ export class FileStore implements Apply.View {
       this.isStale = true
       if (database.mayHaveLost) database.clearUnsynced()
       const last = Math.max(this.version, lost)
+      // In the last epoch, no new one can begin. `versionAfterLoss` then skips versions, and the earlier log is
+      // deleted.
       const isLast = Version.epochOf(last) === Version.maxEpoch
       this.version = versionAfterLoss(last)
       this.appendLogRow([], isLast)
@@ -406,7 +423,10 @@ export class FileStore implements Apply.View {
     return { version, cells, ranges, changed: this.recent.changedKeys(at) }
   }
 
-  /** Applies a log row to the read cache. */
+  /**
+   * Applies a log row to the read cache. With `"views"`, it also decodes the values, which then share the memory of the
+   * row. With `"keys"`, it only records the outcomes and the changed keys.
+   */
   private applyLogRow(row: LogRow, detail: "views" | "keys" = "views"): void {
     const isFlush = row.flushedTo === row.seq && row.seq > this.flushedTo
     // Throws if the format is unknown. The read cache must not pass over such a row.
@@ -417,7 +437,8 @@ export class FileStore implements Apply.View {
     for (const { atMillis, changes, id, version } of batch.commits) {
       this.version = version
       if (detail === "views") {
-        // The table has the new cells of a flush. Its row may not.
+        // If this batch has flushed everything, its new cells are in the table, and were not decoded here. So the
+        // cached cells of these keys are dropped. The same goes for each change that went straight to the table.
         for (const change of changes) if (isFlush || this.unflushed.apply(change, true)) this.table.forget(change.key)
       }
       this.recent.pushKeys(id, atMillis, changes)

@@ -27,7 +27,8 @@ export class LogEnds {
   private end = 0
   private callsSinceTrim = trimPeriodBatches
   /**
-   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them, as far as the rows show them.
+   * The versions at which epochs have begun and ended, in the format of `Place.epochBounds`. It has only the bounds
+   * that the rows of the log still show.
    */
   epochBounds: ReadonlyArray<Version.Version> = []
 
@@ -68,7 +69,10 @@ export class LogEnds {
     return this.end - bytesBefore
   }
 
-  /** Returns the newest row that is old enough, or `undefined` if none is. It is found sooner if it is recent. */
+  /**
+   * Returns the newest row that is old enough, or `undefined` if none is. The search goes back from the end of the log
+   * in steps that double, so it finds a recent row sooner.
+   */
   newest(isOldEnough: (row: LogPosition) => boolean): LogPosition | undefined {
     if (!isOldEnough(this.first)) return undefined
     let [found, low, high] = [this.first, this.first.seq, this.last.seq + 1]

@@ -50,7 +50,10 @@ const pidNamespace = orUndefined(() => fs.readlinkSync("/proc/self/ns/pid").repl
 /** Identifies this process. The start time tells it from a later process with the same pid. */
 export const processName = `${bootId}-${pidNamespace}-${process.pid}-${startTimeOf(process.pid) ?? "none"}`
 
-/** Linux's number of this thread. A worker thread can be ended from outside, and then closes nothing. */
+/**
+ * The number that Linux has given this thread. It is part of the file's name, because a worker thread can be ended from
+ * outside, without removing its file. `/proc` then shows that the thread is gone.
+ */
 const systemThread = orUndefined(() => path.basename(fs.readlinkSync("/proc/thread-self"))) ?? ""
 
 const journals: ReadonlyArray<Journal> = ["wal", "rollback"]
@@ -129,8 +132,9 @@ const isAlive = (name: string, file: string): boolean => {
 }
 
 /**
- * Whether the process has ended, by a name that begins with its `processName`, or its thread, if the name has one.
- * `undefined`: not visible from here.
+ * Whether a process has ended. `name` begins with the `processName` of that process. If `name` also has the number of a
+ * thread, the end of that thread counts, too. Returns `undefined` if the process is not visible from here, as in
+ * another container.
  */
 export const hasEnded = (name: string): boolean | undefined => {
   const [itsBoot, itsNamespace, pid = "", start, , , thread = pid] = name.split("-")

@@ -17,8 +17,8 @@ import { queueEntries, type SharedList } from "./WriterQueue.ts"
 export const defaultPollMillis = 250
 
 /**
- * After this many own commits while nothing in this process waits for changes, it stops watching `-wake`. Each event
- * costs as much as a few commits.
+ * A process stops watching `-wake` after this many of its own commits during which nothing in it has waited for a
+ * change. Each of these commits causes a file event, which costs as much as a few commits.
  */
 const maxIdleSignals = 32
 

@@ -26,12 +26,18 @@ const flushSteps = 16
 /** A flush begins after so many bytes of log rows: 8 MiB. A process reads the unflushed rows when it opens the file. */
 export const maxUnflushedBytes = 8 * 1024 * 1024
 
-/** A class, because V8 may allocate all objects of one literal in its old generation (`shortLived.ts`). */
+/**
+ * This is a class and not an object literal. V8 may decide to allocate all objects of one literal in its old
+ * generation, which is costly for objects that don't live long (`shortLived.ts`).
+ */
 class UnflushedCell implements Entry {
   readonly key: Key
   readonly isInTable: boolean
   private current: Cell
-  /** Whether the value is still a part of another process's log row. Most of these are never read here. */
+  /**
+   * Whether the value still shares the memory of a log row that another process has written. It is copied only at its
+   * first read, because this process never reads most of these values.
+   */
   private isView: boolean
 
   constructor(key: Key, cell: Cell, isView: boolean, isInTable: boolean) {
@@ -54,7 +60,7 @@ class UnflushedCell implements Entry {
 
 /** A flush in progress. */
 interface Flush {
-  /** The batch before its first step. When it ends, the table has all changes up to that one. */
+  /** The number of the last batch before the flush began. When the flush ends, the table has all changes up to it. */
   readonly after: number
   /** Where its next step begins. */
   readonly next: Key
@@ -82,8 +88,9 @@ export class UnflushedCells {
   }
 
   /**
-   * The key before which the next step ends, or `undefined` if one step can write all cells. `changes` is how many the
-   * current batch has. A step writes more than that, so every flush ends.
+   * Returns the key before which the next step of the flush ends, or `undefined` if one step can write all cells.
+   * `changes` is the number of cells that the current batch has changed. A step writes at least twice as many, so the
+   * flush is faster than the new changes, and comes to an end.
    */
   endOfStep(changes: number): Key | undefined {
     let left = Math.max(Math.ceil(this.maxCells / flushSteps), 2 * changes)
@@ -118,8 +125,9 @@ export class UnflushedCells {
   }
 
   /**
-   * Applies a change. Returns true if it changes the table: the key must be deleted there now, or the log omits its new
-   * value because it is there. `isView`: the value still shares the memory of its log row.
+   * Applies a change. Returns true if the change concerns the table, which it does in two cases. Either it deletes a
+   * key that the table has, or it is part of a bulk load, which writes its values straight to the table. `isView` says
+   * that the value still shares the memory of its log row.
    */
   apply({ after, before, key, omittedBytes }: LoggedChange, isView = false): boolean {
     const unflushed = this.cells.get(key)
@@ -195,7 +203,7 @@ export class UnflushedCells {
       start: isEnough && reverse ? `${last}\0` : start,
       end: isEnough && !reverse ? last : end,
       reverse,
-      // `limit` rows are enough, because each row that is replaced by a newer cell makes room for it.
+      // `limit` rows are enough. If a cell here replaces one of the rows, it takes that row's place in the result.
       limit: range.limit
     })
     return rows === undefined ? rows : merge(own, rows, reverse, limit)

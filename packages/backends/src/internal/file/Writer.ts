@@ -204,6 +204,7 @@ export class Writer {
     }
     if (!this.store.database.files.areInPlace()) return this.stop(fileRemoved(this.store.database.path))
     const batches = this.takeBatches()
+    // Counts the log rows that this process has written, to see below whether this transaction has added one.
     const ownBefore = this.store.seq - this.store.foreignBatches
     let replies: ReadonlyArray<ReadonlyArray<Reply>>
     try {
@@ -300,8 +301,8 @@ export class Writer {
     }
     if (severity === "fatal") return this.stopWithUnknownOutcome(batches, error)
     const refusal = SqliteError.toStoreError(database.path, "commit", error)
-    // The store itself has refused, because of one batch, such as one that reads a corrupted cell. The other batches
-    // must not fail with it, so each is tried again alone.
+    // If the error is a `StoreError` already, the store has refused one particular batch, for example because it reads
+    // a corrupted cell. The other batches must not fail with it, so each is tried again alone.
     if (refusal === error && batches.length > 1)
       this.queue.unshift(...batches.map((batch) => ({ ...batch, isAlone: true })))
     else for (const { respond } of batches) respond(Effect.fail(refusal))
@@ -372,7 +373,7 @@ export class Writer {
       return this.stop(SqliteError.stoppedError(database.path, what, "Run an integrity check."))
     }
     this.noticeOthers(performance.now())
-    // A read may have applied these commits already.
+    // Compares with `wokenAt`, because a read may have applied the new commits already, without waking the waiters.
     if (this.store.version !== this.wokenAt) this.wakeWaiters()
   }
 

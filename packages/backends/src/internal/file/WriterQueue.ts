@@ -99,7 +99,8 @@ export class WriterQueue {
         if (othersSeen) this.takeLease()
         return 0
       }
-      // A process that just had a time slice, or wrote without the lease so far, goes behind those that wait.
+      // This process begins to wait. If it has just had a time slice, or has written without the lease so far, it takes
+      // the next count as its arrival. That puts it behind the processes that wait already.
       this.arrival = (count + (wasMine || holder === 0 ? 1 : 0)) >>> 0
       if (!wasMine && holder === 0) {
         this.seenAt = now
@@ -107,8 +108,8 @@ export class WriterQueue {
       }
     }
     const waits = slicesBetween(this.arrival, count)
-    // The count has jumped, so the list was corrupted. Correct the arrival, or the others would take this process for
-    // dead.
+    // If `waits` is implausible, the count has jumped because the list was corrupted. The other processes would then
+    // ignore this one's entry (`isForgotten`), so it corrects its arrival.
     if (waits < -1) this.arrival = count
     else if (waits > forgottenSlices) this.arrival = (count - forgottenSlices) >>> 0
     this.queueUp()
@@ -137,7 +138,9 @@ export class WriterQueue {
     if (hasWritten) this.written++
   }
 
-  /** Call it when another process has the file's lock. Tells it that this one waits. */
+  /**
+   * Call it when another process has the file's lock. Puts this process into the list, so that the other one sees it.
+   */
   recordLockBusy(): void {
     if (this.entry === 0) this.arrival = this.words[1]!
     this.queueUp()

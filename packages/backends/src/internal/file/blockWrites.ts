@@ -14,8 +14,8 @@ import { afterAllKeys, Block, cellSizes, encodeBlock, type Span } from "./Block.
 import type { Database } from "./Database.ts"
 
 /**
- * The new cell of a key. `undefined` deletes it. It is a class, because V8 may allocate all objects of one literal in
- * its old generation (`shortLived.ts`).
+ * The new cell of a key. `undefined` deletes it. This is a class and not an object literal, because V8 may decide to
+ * allocate all objects of one literal in its old generation (`shortLived.ts`).
  */
 export class CellWrite {
   readonly key: Key
@@ -27,14 +27,17 @@ export class CellWrite {
   }
 }
 
-/** Bytes of a page, and of a row, that are not for cells. A row also has about three copies of a key. */
+/** SQLite's overhead for each page and for each row, in bytes. Besides that, a row has about three copies of a key. */
 const pageOverheadBytes = 48
 const rowOverheadBytes = 32
 
 /** Typical size of a cell in a block without its value, in bytes. */
 const cellOverheadBytes = 8
 
-/** With more writes, decoding the block once is cheaper than copying it for each. */
+/**
+ * The most writes to one block that `splice` does. It copies the block for each write, so with more writes it is
+ * cheaper to decode the block once.
+ */
 const maxSplicedCells = 8
 
 /** Writes cells that are in key order. Reads and writes each block that they touch once. */
@@ -56,8 +59,9 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
 }
 
 /**
- * Gives a key of a corrupted block a block of its own, so that a flush never fails because of one. The keys around it
- * still fail with `Corrupt`: those before it lead to the corrupted block, and those after it to none.
+ * Writes a key whose block is corrupted. The key gets a block of its own, so that corruption never makes a flush fail.
+ * The other keys of the corrupted block still fail with `Corrupt`. A lookup of a lower key finds the corrupted block,
+ * and a lookup of a higher key finds no block that covers it.
  */
 const writeBesideCorruption = (database: Database, write: CellWrite): void => {
   database.condemnBlockAt(write.key)
@@ -86,8 +90,8 @@ export const packBlocks = (database: Database, key: Key, bytes: number): Key => 
 const put = (database: Database, span: Span): void => database.putBlock(span.start, encodeBlock(span))
 
 /**
- * Sets a few cells without decoding the others, which is most of the cost of scattered writes. Returns `undefined` if
- * the block may have to be split or joined.
+ * Returns the body of a block with a few cells set, without decoding the other cells. That decoding would be most of
+ * the cost of scattered writes. Returns `undefined` if the block may have to be split or joined.
  */
 const splice = (block: Block, writes: ReadonlyArray<CellWrite>, pageBytes: number): Buffer | undefined => {
   if (writes.length > maxSplicedCells) return undefined
@@ -105,8 +109,8 @@ const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWri
   const { pageBytes } = database
   const old = block.entries()
   let span: Span = { start: block.start, end: block.end, entries: withWrites(old, writes) }
-  // A block is joined only at the write that makes it small. Otherwise the small block of a queue would read its
-  // neighbours for each item.
+  // A block is joined with its neighbours only by the write that makes it small or empty. If each write to a small
+  // block tried that, a short queue would read the neighbouring blocks for each item.
   const hasShrunk = isSmall(span.entries, pageBytes) && !isSmall(old, pageBytes)
   if (span.entries.length === 0 || hasShrunk) span = joinNeighbours(database, span)
   const isAppend = old.length === 0 || writes[0]!.key > old.at(-1)!.key
@@ -149,8 +153,8 @@ const joinNeighbours = (database: Database, span: Span): Span => {
 }
 
 /**
- * Splits a span into blocks. Appends leave full blocks behind, because nothing more may be added to them. Otherwise the
- * blocks have about the same size.
+ * Splits a span into blocks of about the same size. With `isAppend`, the new keys come after the old ones. Then each
+ * block but the last is filled completely, because it will probably get no more cells.
  *
  * A cell that is larger than a page gets a block whose range has no other key. So only its own readers and writers pay
  * for its size.

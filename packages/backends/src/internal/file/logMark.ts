@@ -21,7 +21,10 @@ import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
 
-/** `pathToFileURL` would give a share of Windows a host, which SQLite refuses. */
+/**
+ * Returns the URI of a file for SQLite. `pathToFileURL` won't do: for a network share of Windows it returns a URL with
+ * a host, which SQLite refuses.
+ */
 const uriOf = (file: string): string =>
   `file:${file.replace(/[%?#']/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`)}`
 
@@ -46,7 +49,10 @@ const readFileAlone = (file: string): { readonly mark: string | undefined } | un
   }
 }
 
-/** Another SQLite program may empty the log of an open store by a checkpoint, which loses nothing. */
+/**
+ * Whether the file has a log. An empty log counts only while a process has the store open. In that case another SQLite
+ * program has emptied it by a checkpoint, which loses nothing.
+ */
 const hasLog = (file: string): boolean => {
   const log = fs.statSync(`${file}-wal`, { throwIfNoEntry: false })
   return log !== undefined && (log.size > 0 || isInUse(file))
@@ -54,7 +60,8 @@ const hasLog = (file: string): boolean => {
 
 export const isLogMissing = (file: string): boolean => {
   if (hasLog(file) || !fs.existsSync(file)) return false
-  // Other processes may open and close the store meanwhile. So the same mark must be there before and after the look.
+  // Other processes may open and close the store meanwhile, which adds and removes both the mark and the log. So the
+  // log counts as missing only if the file has the same mark before and after a second check for the log.
   const mark = readFileAlone(file)?.mark
   return mark !== undefined && !hasLog(file) && readFileAlone(file)?.mark === mark
 }
@@ -96,9 +103,11 @@ export const addMark = (db: DatabaseSync): void =>
 
 /** Marks the file, after `keepLog`. Throws SQLITE_BUSY if other processes prevent that for `lockMillis`. */
 export const markFile = (db: DatabaseSync, file: string, lockMillis: number): void => {
-  // If the log is newer than the second handle, that handle opens it only with its next read.
+  // This read makes the handle of `keepLog` open the log. If the log was created after that handle, the handle would
+  // not have it open until its next read.
   db.exec("SELECT count(*) FROM keeper.sqlite_schema")
   if (markOf(db) === undefined) addMark(db)
+  // The mark is only in the log so far. A checkpoint copies it into the file itself.
   const lacksMark = (found = readFileAlone(file)) => found !== undefined && found.mark === undefined
   const deadline = performance.now() + lockMillis
   while (lacksMark() && db.prepare("PRAGMA main.wal_checkpoint(FULL)").get()?.["busy"] !== 0)
@@ -106,8 +115,8 @@ export const markFile = (db: DatabaseSync, file: string, lockMillis: number): vo
 }
 
 /**
- * Locks the file exclusively, ends `keepLog`, and removes the mark. Throws SQLITE_BUSY if another process has the log open.
- * This is one call of SQLite, because a thread can be terminated between two.
+ * Locks the file exclusively, undoes `keepLog`, and removes the mark. Throws SQLITE_BUSY if another process has the log
+ * open. All of this is one call of SQLite, because a worker thread can be terminated between two calls.
  */
 export const lockAndUnmark = (db: DatabaseSync): void =>
   db.exec(`
@@ -118,8 +127,9 @@ export const lockAndUnmark = (db: DatabaseSync): void =>
 export const unlock = (db: DatabaseSync): void => db.exec("PRAGMA main.locking_mode = NORMAL; BEGIN IMMEDIATE; COMMIT")
 
 /**
- * Copies the whole log into the file, and returns its space. Returns false if other processes prevent that.
- * `wal_checkpoint(TRUNCATE)` would leave an empty log. Here SQLite cuts the log behind a commit that changes nothing.
+ * Copies the whole log into the file, and frees the log's disk space. Returns false if other processes prevent that.
+ * `wal_checkpoint(TRUNCATE)` would leave an empty log, which counts as missing. So this sets the log's size limit to 0,
+ * and commits a write that changes nothing. SQLite then cuts the log off after that commit.
  */
 export const shrinkLog = (db: DatabaseSync): boolean => {
   if (db.prepare("PRAGMA main.wal_checkpoint(RESTART)").get()?.["busy"] !== 0) return false
@@ -144,8 +154,9 @@ export const createBlankLog = (file: string): void => {
 }
 
 /**
- * Closes a connection. If a full or failing disk has refused to remove the mark, SQLite may still merge the log into the
- * file and delete it. Nothing is lost then, so a blank log takes its place.
+ * Closes a connection. On a full or failing disk, removing the mark may have failed, and SQLite may still merge the log
+ * into the file and delete it. Nothing is lost then, but the file would look as if its log were missing. So this
+ * creates a blank log in its place.
  */
 export const disconnect = (db: DatabaseSync, file: string): void => {
   const hadLog = hasLog(file)

@@ -37,7 +37,10 @@ interface Source {
   readonly cell: (key: Key) => Cell | undefined
 }
 
-/** Returns the next commits after `from`, which must exist, and are in the rows after `seq`. Call it within a transaction. */
+/**
+ * Returns the next commits after the version `from`. At least one must exist, and they must be in the log rows after
+ * `seq`. Call it within a transaction.
+ */
 export const commitsAfter = (source: Source, seq: number, from: Version, request: ChangesRequest): Step => {
   const { records, to } = readStep(source.database, seq, from, request)
   return { records: withNewValues(source, seq, records), to }
@@ -52,7 +55,8 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
   for (const row of database.logFrom(seq)) {
     for (const { resolvedBelow: _, ...record } of decodeBatch(row.body, "views").commits) {
       if (record.version <= from) continue
-      // The search for `seq` has compared no checksums.
+      // The caller has found `seq` by a search that verifies no checksums. If corruption has misled that search, the
+      // versions here don't continue `from`.
       if (record.version !== next++) database.refuseLogRow(seq)
       const selected = select(record, request)
       if (selected !== undefined)
@@ -63,7 +67,8 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
     to = Math.max(to, row.version)
     if (row.version > from && --left === 0) break
   }
-  // A corrupted page has hidden the rows, and the stream would ask for them for ever.
+  // There must be a commit after `from`. If none was found, a corrupted page hides its row. Without an error, the
+  // stream would ask for it for ever.
   if (to === from) database.refuseLogRow(seq + 1)
   return { records, to }
 }

@@ -62,8 +62,8 @@ const networkFileSystems = new Map([
 ])
 
 /**
- * The absolute path of a file that may not exist yet. Follows symbolic links, because SQLite puts its files beside the
- * target. The others must be there, too. Throws if the path cannot be that of a store.
+ * Returns the absolute path of a file that may not exist yet. It follows symbolic links: SQLite puts its own files
+ * beside the target of a link, and Weft's files must be there, too. Throws if the path cannot be that of a store.
  */
 export const locate = (file: string): string => {
   refuseBadPath(file)
@@ -131,8 +131,9 @@ const refuseHardLinks = (file: string): void => {
 }
 
 /**
- * SQLite takes an empty file for a new database, and deletes its log. A new store has its header before it has a log, so
- * this looks at the log first.
+ * Throws if the file is empty although its log is not. SQLite would take the empty file for a new database, and delete
+ * the log. Another process may be creating the store right now, and writes the file's header before its log. So this
+ * checks the size of the log first, and then that of the file.
  */
 const refuseEmptiedFile = (file: string): void => {
   const sizeOf = (name: string) => fs.statSync(name, { throwIfNoEntry: false })?.size
@@ -169,8 +170,8 @@ const noDatabase = 26
 const sharedMemoryErrors = new Set([5130, 5386])
 
 /**
- * Explains an error of opening. Only SQLite reads the file's header. If this process opened and closed the file itself,
- * it would lose all its locks on it (fcntl(2)).
+ * Explains an error of opening. It goes by SQLite's codes, and does not read the file's header itself: a process that
+ * opens and closes the file on its own loses all its locks on that file (fcntl(2)).
  */
 const openingError = (file: string, error: unknown): unknown => {
   if (sharedMemoryErrors.has(SqliteError.codeOf(error))) {
@@ -228,7 +229,7 @@ const recoverLog = (file: string): void => {
   const hasFailed = SyncFailure.isReported(file)
   // An empty log counts as well, because its length may be what was lost.
   const hasLog = fs.existsSync(wal)
-  // A report about an earlier file of this name.
+  // If the store does not exist, a report of a failed sync is about an earlier file of this name.
   if (!fs.existsSync(file)) return SyncFailure.clear(file)
   if (!hasLog && !hasFailed) return
   if (isInUse(file)) {
@@ -302,7 +303,7 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   }
 }
 
-/** Stores the random name of this place in a view, which unlike a table needs no page of its own. */
+/** Stores the random name of this place. It is kept in a view, because a view needs no page of its own. */
 export const namePlace = (db: DatabaseSync, name: string): void =>
   db.exec(`DROP VIEW IF EXISTS place; CREATE VIEW place AS SELECT '${name.replaceAll("'", "''")}' AS name`)
 
@@ -323,6 +324,7 @@ const create = (db: DatabaseSync, version: Version): void => {
   recordClosedAt(db, 1)
   const block = encodeBlock({ start: "", end: afterAllKeys, entries: [] })
   db.prepare("INSERT INTO blocks (start, sum, body) VALUES (x'', ?, ?)").run(crc32(block), block)
+  // The body of a log row without commits and outcomes, in the format of `logCodec.ts`.
   const empty = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0, 0])
   db.prepare(insertLogRow).run(...columnsOf({ seq: 1, version, commits: 0, bytesBefore: 0, flushedTo: 1, body: empty }))
 }

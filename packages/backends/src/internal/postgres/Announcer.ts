@@ -2,10 +2,13 @@
  * Tells other processes of this process's commits, by PostgreSQL's `NOTIFY`. `Notifier.ts` receives these
  * notifications. Any role may listen, so each has only a version and the *tag* of its store, a hash of the namespace.
  *
- * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own. A
- * process that has been quiet sends that statement *behind* its commit on the same connection, without waiting for the
- * response. The server runs it as soon as the commit is durable. That wakes another process in two round trips instead of
- * three. Whatever such a statement has not announced follows after the response.
+ * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own,
+ * which is normally sent after the response to the commit.
+ *
+ * There is a shortcut for a process that has sent no notification lately. It sends the statement right *behind* its
+ * commit, on the same connection, without waiting for the response. The server runs it as soon as the commit is
+ * durable, so another process wakes after two round trips instead of three. That statement has to guess the changed
+ * channels from the writes. Channels that it has missed are announced after the response.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -18,7 +21,10 @@ import { quoted } from "./sql/schemaSql.ts"
 import { listenNameOf, tagOf } from "./tags.ts"
 
 export interface Announcer {
-  /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
+  /**
+   * Announces soon that a store has reached a version, to the processes that listen to one of these channels. With
+   * `"all"`, every listening process is told.
+   */
   readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
   /** Returns what to send behind a commit, if this process has been quiet. Call `announce` after the response all the same. */
   readonly behind: (namespace: string, requests: ReadonlyArray<CommitRequest>) => Behind | undefined
@@ -27,10 +33,10 @@ export interface Announcer {
 /** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
 const announceMillis = 5
 
-/** Notifications of one statement. The server compares each with the earlier ones. */
+/** The most notifications in one statement. The server compares each with all earlier ones, so many would be slow. */
 const maxAnnounced = 1000
 
-/** A larger batch is announced only after its response, which names its keys. */
+/** A batch with more writes gets no statement behind it. It is announced after its response, which names its keys. */
 const maxWritesAhead = 256
 
 const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
@@ -67,7 +73,7 @@ class Outbox implements Announcer {
   private readonly hasPending = Latch.makeUnsafe()
   /** What the last statement behind a commit has announced. */
   private sentBehind: { readonly ids: ReadonlySet<string>; readonly version: Version } = { ids: new Set(), version: -1 }
-  /** Closed while such a statement has no response. */
+  /** Closed while a statement that was sent behind a commit has no response yet. */
   private readonly isAnswered = Latch.makeUnsafe(true)
   private lastSentMillis = -Infinity
   private readonly server: Server
@@ -108,7 +114,10 @@ class Outbox implements Announcer {
     }
   }
 
-  /** Sends up to `maxAnnounced` of the pending announcements in one statement. A failure is left to the poll. */
+  /**
+   * Sends up to `maxAnnounced` of the pending announcements in one statement. A failure is ignored, because the other
+   * processes also poll (`Notifier.ts`).
+   */
   readonly sendPending: Effect.Effect<void> = Effect.suspend(() => {
     const { hasPending, pending, schema } = this
     const announced = [...pending].slice(0, maxAnnounced)
@@ -123,7 +132,8 @@ class Outbox implements Announcer {
     const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
     return Effect.map(Effect.ignore(this.server.query(notifySql, [names, payloads])), () => {
       for (const [id, entry] of announced) {
-        // An entry that was replaced meanwhile goes last, so that busy channels don't keep others waiting.
+        // If a newer version for this channel came in meanwhile, it stays pending. It moves to the end of the map, so
+        // that busy channels don't keep the others waiting.
         const newest = pending.get(id) ?? entry
         pending.delete(id)
         if (newest !== entry) pending.set(id, newest)

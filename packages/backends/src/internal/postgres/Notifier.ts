@@ -5,11 +5,13 @@
  * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
  * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
  *
- * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the commits
- * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
+ * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the
+ * commits that concern it. Each process also listens to the name of the schema. New epochs are announced there, and now
+ * and then the current version (`logSql.ts`).
  *
- * The inbox of each queue has a name, too. `add_job` notifies within the caller's transaction, because nothing runs after it.
- * It does so only while a relay sleeps (`inboxLocks.ts`).
+ * The inbox of each queue has a name for `LISTEN`, too. The SQL function `add_job` notifies it, but only while a worker
+ * waits for such a notification to relay the jobs (`inboxLocks.ts`). This notification is part of the caller's
+ * transaction, because no code of Weft runs after that transaction.
  */
 import * as Effect from "effect/Effect"
 import * as FiberMap from "effect/FiberMap"
@@ -44,7 +46,7 @@ export interface Watcher {
   readonly namespace: string
   /** The version that it has reached. */
   readonly version: () => Version
-  /** `version`: the watcher need not read if it has reached that by then. */
+  /** Tells the watcher to read the log. If it gets a `version` and has reached that one by then, it need not read. */
   readonly wake: (version?: Version) => void
 }
 
@@ -61,8 +63,9 @@ export interface Notifier {
   /** Whether notifications arrive. Otherwise watchers depend on the poll. */
   readonly isListening: () => boolean
   /**
-   * Wakes the watcher when its store has a new epoch, and now and then when it has another version. The result also wakes
-   * it for each commit on a channel. Both last until their scope closes.
+   * Wakes the watcher when its store has a new epoch, and now and then when it has a new version. Returns a function
+   * that adds a channel: the watcher is then also woken for each commit on that channel. The watch and each channel
+   * last until their scope closes.
    */
   readonly watch: (
     watcher: Watcher
@@ -74,7 +77,7 @@ export interface Notifier {
 /** Time between polls while notifications arrive, in milliseconds. */
 const listeningPollMillis = 3000
 
-/** A poll of many stores waits at least so long for each of them, in milliseconds. */
+/** The time between two polls is at least this many milliseconds for each watched store. */
 const pollMillisPerStore = 0.5
 
 /** The `application_name` of a listening connection. All users of the server can see it. */
@@ -111,7 +114,8 @@ class Watchers {
   }
 
   addName(name: string, watcher: Watcher | InboxWatcher): () => void {
-    // A copy, because a watcher may have a channel twice: with values and without.
+    // The set gets a copy of the watcher, because one watcher may add the same channel twice, once with values and once
+    // without. Removing one of the two must leave the other.
     const remove = addTo(this.byName, name, { ...watcher })
     this.hasOtherNames.openUnsafe()
     return () => {
@@ -147,7 +151,7 @@ const listenToChannels = Effect.fnUntraced(function* (connection: Connection, wa
         isBusy: () => watchers.inboxesOf(name).some(({ isBusy }) => isBusy())
       })
     const notifications = yield* connection.driver.listen(name)
-    // A commit may have come since they have read the log.
+    // Wakes the watchers once. A commit may have come after their last read of the log, and before this `LISTEN`.
     for (const watcher of watchers.byName.get(name) ?? []) watcher.wake()
     return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(name, payload)))
   }, Effect.scoped)
@@ -173,12 +177,14 @@ const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => 
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
     const receiveAll = Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
-    // The driver would send `UNLISTEN`, and wait 5 seconds for a silent server. So the connection closes first.
+    // When it stops listening, the driver sends `UNLISTEN`, and waits up to 5 seconds if the server is silent. Closing
+    // the connection first avoids that wait.
     return yield* Effect.onExit(receiveAll, (exit) => Scope.close(scope, exit))
   })
   const onFailure = Effect.fnUntraced(function* (error: SqlError) {
     const { message } = callFailed(error, false)
-    // A connection that breaks is only news if it does not come back.
+    // Warns only if the connection could not be made, and only once. A connection that breaks and comes back is not
+    // worth a warning.
     if (!watchers.isListening && !hasWarned) {
       hasWarned = true
       yield* Effect.logWarning(`The stores of schema "${schema}" can't listen for commits, so they poll: ${message}`)
@@ -209,7 +215,7 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   yield* Effect.timeoutOption(watchers.pollNow.await, waitMillis)
   watchers.pollNow.closeUnsafe()
   const all = [...watchers.byTag.values()].flatMap((sameTag) => [...sameTag])
-  // A listener misses no row.
+  // The inboxes are polled only while there is no listening connection. That connection notices every new row.
   const inboxes = (watchers.isListening ? [] : [...watchers.byName.keys()])
     .flatMap((name) => watchers.inboxesOf(name))
     .flatMap((watcher) => watcher.ranges().map((range) => ({ ...watcher, ...range })))
@@ -223,7 +229,7 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
         inboxes.map(({ end }) => bytesOf(end))
       ]
     )
-    // Each watcher then reads by itself, and reports the error.
+    // If the poll fails, the empty result wakes all watchers. Each then reads by itself, and reports the error.
     .pipe(
       Effect.match({ onSuccess: ({ rows }) => rows[0]!, onFailure: (): Polled => ({ versions: [], has_rows: [] }) })
     )
@@ -253,7 +259,7 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
       const name = inboxNameOf(quoted(options.schema), watcher.namespace, watcher.queue)
       yield* inScope(() => watchers.addName(name, watcher))
       yield* withRealClock(RcRef.get(running))
-      // The connection may listen to that name already, and then wakes nobody.
+      // A new `LISTEN` wakes its watchers. But the connection may listen to this name already, so wake this one here.
       watcher.wake()
     })
   }

@@ -65,14 +65,20 @@ export interface Options {
   readonly background: FiberHandle.FiberHandle
 }
 
-/** Least time between two tries to write an overdue receipt, in milliseconds. A role that may only read fails each. */
+/**
+ * Least time between two attempts to write an overdue receipt (`startReceipt`), in milliseconds. If the role of this
+ * process may only read, each attempt fails.
+ */
 const receiptRetryMillis = 5000
 
 type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
 
 type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
 
-/** `CALL` wants a placeholder for each result. */
+/**
+ * The statement that calls a procedure that commits. `false` is its argument `is_users`. `CALL` also wants a
+ * placeholder for each result.
+ */
 const committing = (name: string, args: string) =>
   `call ${name}(${args}, false${", null".repeat(commitResults.length)})`
 
@@ -102,7 +108,7 @@ interface Stamp {
 }
 
 /**
- * What each function returns for the read cache: the keys that other processes have changed since the cache's version,
+ * What each routine returns for the read cache: the keys that other processes have changed since the cache's version,
  * and the new values of some of them.
  */
 interface Update extends Stamp {
@@ -154,7 +160,10 @@ export interface EncodedBatch {
 export class PostgresStore {
   readonly namespace: string
   readonly cache: ReadCache
-  /** Called when a call has changed cells, or has found a higher version than any before. `own` has the changed channels. */
+  /**
+   * Called when a call has changed cells, or has found a higher version than any before. `own` has the channels that
+   * this call has changed, or is `"all"` in a new epoch.
+   */
   onNewVersion: ((own: ReadonlySet<Channel> | "all") => void) | undefined = undefined
   isClosed = false
   private readonly options: Options
@@ -163,10 +172,14 @@ export class PostgresStore {
   private readonly fronts: Fronts
   private readonly knowledge: Knowledge
   private readonly fastPath: CircuitBreaker
-  /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
+  /**
+   * The client that has last committed a batch, and the one that has last committed with the user's SQL. The server
+   * knows these two. The fast path is tried only for them, because it gives up on an unknown client.
+   */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /**
-   * The turns that this process may have in the store, by client and slot. A slot tells the turns of one client apart.
+   * The turns that this process may hold in the store. A client can hold several at once, so each is named by its
+   * client and by a number, its *slot*.
    */
   private readonly holders = new Set<string>()
   /** Whether the last commit has found a process that listens. */
@@ -195,7 +208,10 @@ export class PostgresStore {
     return quoted(this.options.schema)
   }
 
-  /** The pool outlives the store while other stores use it. */
+  /**
+   * Runs `effect`, or fails with `Closed` if this store is closed. A call would not fail by itself, because the pool of
+   * connections stays open while other stores use it.
+   */
   whileOpen<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
     return Effect.suspend((): Effect.Effect<A, E | StoreError, R> =>
       this.isClosed ? Effect.fail(closedError()) : effect
@@ -228,6 +244,7 @@ export class PostgresStore {
       const next = this.known.next(asked, openedOf(rows[0]!))
       if (next !== undefined) return StoreError.is(next) ? Effect.fail(next) : this.openStep(next)
       if (epochOf(this.seen) === epochOf(seen)) return Effect.void
+      // The store is in a new epoch. Reporting its version makes the read cache drop the cells of the old one.
       this.cache.addCommits([], [], { version: this.seen }, this.cache.ask())
       if (seen >= 0) options.announcer.announce(namespace, this.seen, "all")
       this.onNewVersion?.("all")
@@ -254,7 +271,10 @@ export class PostgresStore {
     }
   }
 
-  /** Waits until a version that the server has applied is durable. Returns false if it may be lost instead. */
+  /**
+   * Waits until a version that the server has applied is durable. Returns false if it may be lost instead. If this
+   * process has not seen that version yet, it commits an empty batch, which writes a receipt for it.
+   */
   awaitDurable(version: Version): Effect.Effect<boolean, StoreError> {
     const synced = version <= this.seen ? Effect.void : Effect.asVoid(this.commit([]))
     return Effect.map(synced, () => version <= this.seen && epochOf(version) === epochOf(this.seen))
@@ -265,9 +285,10 @@ export class PostgresStore {
   }
 
   /**
-   * Returns the statement that calls a routine. The first two parameters of each routine are the namespace and the
-   * highest version that this process has seen. That version counts only on the server that has reported it. On any
-   * other server, the statement passes -1 instead, so the routine asks for the store to be opened.
+   * Returns the statement that calls a routine. The first two parameters of each routine are the namespace, and the
+   * highest version that this process has seen. That version means something only on the server that has reported it,
+   * so the statement compares the server's name. On another server it passes -1 as the version. The routine then
+   * returns no version, and this process opens the store again.
    */
   statement(name: Routine, params: ReadonlyArray<unknown>): Statement {
     let sql = this.statements.get(name)
@@ -366,7 +387,8 @@ export class PostgresStore {
       const replies = accept(rows[0]!)
       if (id !== undefined) this.knownClient.ofBatches = id.client
       const isForgotten = (mayBeCommitted || isResent) && replies.some(({ _tag }) => _tag === "TooOld")
-      // The engine sends the batch again, and asks for the outcomes of these ids.
+      // For a batch that was sent twice, `TooOld` does not prove that nothing was written: the first copy may have
+      // taken effect. So its outcome is unknown, and the engine then asks for the outcomes of these ids.
       return id && isForgotten
         ? Effect.fail(this.unknown(id, "the store no longer knows its outcome"))
         : Effect.succeed(replies)
@@ -411,7 +433,8 @@ export class PostgresStore {
       asked
     )
     replies.forEach((reply, i) => {
-      // A request with a known id is answered with the version of its first copy, which may have had other writes.
+      // Only commits that this very call has made update the fronts (`Fronts.ts`). A request with a known id is
+      // answered with the version of its first copy, and that copy may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
     })
     this.hasListeners = row.has_listeners
@@ -424,7 +447,8 @@ export class PostgresStore {
     { keys, ranges, turn }: Commit.ReadRequest,
     asked: CacheRequest
   ): Effect.Effect<Commit.ReadReply & CacheUpdate, StoreError> => {
-    // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
+    // Sends the versions of the cached cells along, so that the server leaves out the values that have not changed.
+    // That helps after a conflict, when a transaction reads all its keys again.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
     const params = [...cacheParams(asked), keys.map(bytesOf), knownVersions, ...this.rangeParams(ranges)]
@@ -447,8 +471,9 @@ export class PostgresStore {
   }
 
   /**
-   * Ends the earlier turn of this slot, waits for a turn on `keys`, and reads. Without keys, it only ends the turn and
-   * reads. An ordinary read follows if too many calls wait for turns already, or if the store must be opened.
+   * Ends the turn that this client holds in this slot, waits for a new turn on `keys`, and reads. Without keys, it only
+   * ends the turn and reads. It falls back on an ordinary read if too many calls wait for turns already, or if the
+   * store must be opened first.
    */
   private readInTurn<A extends Commit.ReadReply>(
     { client, keys, slot = 0 }: Commit.TurnRequest,
@@ -493,7 +518,7 @@ export class PostgresStore {
     ]
   }
 
-  /** Returns the next commits after `from` that meet an interest, if the log has them. */
+  /** Returns the next commits after `from` on the channels of `interests`, if the log still has them. */
   readLog(from: Version, interests: ReadonlyArray<Interest>): Effect.Effect<LogPage, StoreError> {
     const channels = (["keys", "before", "values"] as const).flatMap((detail) =>
       channelParams(channelsWith(interests, detail))
@@ -541,7 +566,8 @@ export class PostgresStore {
     const { seen } = this
     const { store_version: version } = stamp
     this.note(stamp)
-    // The response to a read may have overtaken that of a commit.
+    // A call with commits of its own is reported even if its version is not new. The response to a later read may have
+    // arrived first, and shown that version already.
     if (version <= seen && own.length === 0) return
     this.onNewVersion?.(channelsIn(own))
   }
@@ -571,7 +597,7 @@ const cacheParams = ({ channels, since, valueChannels }: CacheRequest) => [
 
 const noTurn = [null, null]
 
-/** Neither the driver nor the server spends time on a null, as both do on an empty array. */
+/** The five arguments of a read without ranges. Nulls are cheaper than empty arrays, for the driver and the server. */
 const noRanges = [null, null, null, null, null]
 
 /** The channels of some commits. It is memoized, because a commit may need them twice. */
@@ -580,7 +606,7 @@ const channelsIn = /* @__PURE__ */ memoize(
     new Set(commits.flatMap(({ keys }) => keys.flatMap(channelsOf)))
 )
 
-/** `own` has the commits that the call has made. */
+/** Returns the recent commits that a response lists for the read cache. `own` has those that this call has made. */
 const recentOf = (
   row: Update,
   { since }: CacheRequest,

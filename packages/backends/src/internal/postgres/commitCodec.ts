@@ -110,8 +110,8 @@ export const requestFields = [
 ] as const
 
 /**
- * The numbers of a read. `after` is the earlier request of the batch whose write was read, or 0. If there is one,
- * `version` is the result of `existsAfter`.
+ * The numbers of a read. If the request has read the write of an earlier request of this batch, `after` is the number
+ * of that request, and `version` is the result of `existsAfter`. Otherwise `after` is 0.
  */
 export const readFields = ["slot", "version", "after"] as const
 
@@ -156,7 +156,10 @@ export const field = <Name extends string>(array: string, start: string, names: 
     names.map((name, i) => [name, `${array}[${start}${i > 0 ? ` + ${i}` : ""} /* ${name} */]`])
   ) as Record<Name, string>
 
-/** A version that is no whole number matches none. It must not fail the other requests of its batch. */
+/**
+ * Replaces a version that is not a whole number by -1, which matches no version. Otherwise the server could not parse
+ * the argument, and the other requests of the batch would fail, too.
+ */
 const whole = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
 
 type Operands =
@@ -214,6 +217,7 @@ class BatchWriter {
         return [this.slot(write.key), 0, write.delta, 0, 0, 0, 0]
       case "Count": {
         let counted = 0
+        // Calls `totalOf` only to count how many of the following writes this `Count` looks at.
         Writes.totalOf(writes, index, () => ++counted > 0)
         return [this.slot(write.key), counted, write.delta, 0, 0, 0, 0]
       }

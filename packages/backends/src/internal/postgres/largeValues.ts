@@ -3,9 +3,11 @@
  * of this file is the SQL that stores, reads and deletes them. The value gets a row of its own, and its cell and the
  * log have a *reference* to that row. So a take, a deletion and the log copy only references.
  *
- * These rows are in the table `cells`, under the number before that of their store. So no dump, `TRUNCATE` or subscription
- * can separate a cell from its value. At most one cell has each reference. The batch that removes the reference from the
- * cells lists it as `freed` in its row of the log, and the value is deleted together with that row.
+ * These rows are in the table `cells`, too. Their column `store` is the id of their store minus 1. So no dump,
+ * `TRUNCATE` or subscription can separate a cell from its value.
+ *
+ * At most one cell has each reference. The batch that removes a reference from the cells lists it as `freed` in its row
+ * of the log. The value is deleted when that row of the log is.
  */
 import { randomFillSync } from "node:crypto"
 import type { Value } from "@weft/domain/core/values/Value"
@@ -13,22 +15,23 @@ import { codecBytes } from "@weft/domain/core/values/ValueCodec"
 import { asParam } from "./columns.ts"
 
 /**
- * The largest value that stays in its cell, in bytes. A second row takes about 250 bytes for as long as its cell stays,
- * and each read must look it up. So most values are in their cell. PostgreSQL would compress a row of more than 2 kB,
- * or move its value to another table.
+ * The largest value that stays in its cell, in bytes. The limit is high, because a row of its own takes about 250 more
+ * bytes for as long as the cell exists, and each read must look it up. It can't be higher, because PostgreSQL
+ * compresses a row of more than 2 kB, or moves its value to another table.
  */
 const maxInlineBytes = 1800
 
 /**
- * The limit in a cell for values that are soon deleted again: jobs and appended items. Only the WAL that they cause
- * counts. A row of its own costs about 330 bytes of WAL. Without such a row, an item is written three times, and a job
- * six times.
+ * The same limit for values that are soon deleted again: jobs and appended items. For these, the space does not matter,
+ * but the bytes that they cause in PostgreSQL's write-ahead log do. A row of its own adds about 330 bytes there. But
+ * without such a row, the value of an item is written three times, and that of a job six times.
  */
 const maxPassingBytes = 256
 
 /**
- * A reference has the byte `mark`, the time (6 bytes), 8 random bytes of its batch, its index there (4), and the size of its
- * value (4). The time keeps new rows together in the index. A value that begins with `mark` gets a row, however small it is.
+ * A reference consists of the byte `mark`, the time (6 bytes), 8 random bytes for its batch, its index in that batch (4
+ * bytes), and the size of its value (4 bytes). The time keeps new rows together in the index. A value that itself
+ * begins with `mark` would look like a reference, so it always gets a row of its own.
  */
 const mark = 0xff
 const offsets = { time: 1, random: 7, index: 15, size: 19, end: 23 }
@@ -65,16 +68,22 @@ const firstReference = (): Buffer => {
 /** All references are at or above this, and all values in cells are below it. */
 const lowestReference = `'\\x${mark.toString(16)}'::bytea`
 
-/** The number under which `cells` has the large values of a store. The id of a store ends with two bits of 1. */
+/**
+ * Returns SQL for the number under which `cells` has the large values of a store. The two lowest bits of a store's id
+ * are always 1, so this number is never the id of another store.
+ */
 export const largeStoreOf = (id: string): string => `${id} - 1`
 
 const ownRow = (reference: string): string => `store = ${largeStoreOf("head.id")} and key = ${reference}`
 
-/** The bytes of the value that a cell or the log has as `stored`. */
+/** Returns SQL for the size of a value, in bytes. `stored` is what a cell or the log has: the value or a reference. */
 export const sizeOf = (stored: string): string => `case when ${stored} >= ${lowestReference}
       then ('x' || encode(substr(${stored}, ${offsets.size + 1}), 'hex'))::bit(32)::int else length(${stored}) end`
 
-/** The value itself. `stored` must name its table. `otherwise` are further places to look for a large one. */
+/**
+ * Returns SQL for the value itself, where `stored` may be a reference. `stored` must be qualified by its table, as in
+ * `c.value`. `otherwise` are expressions to try if the reference has no row.
+ */
 export const valueOf = (schema: string, stored: string, ...otherwise: ReadonlyArray<string>): string => {
   const places = [`(select value from ${schema}.cells where ${ownRow(stored)})`, ...otherwise]
   return `case when ${stored} >= ${lowestReference}
@@ -88,18 +97,21 @@ export const hasReference = (array: string): string => `${lowestReference} <= an
 export const valuesOf = (schema: string, array: string, ...otherwise: ReadonlyArray<string>): string =>
   `array(select ${valueOf(schema, "t.stored", ...otherwise)} from unnest(${array}) t(stored))`
 
-/** Replaces the references in `taken_values`. A request may take a value that it has set itself, which is never stored. */
+/**
+ * Replaces the references in `taken_values` by their values. A request may take a value that it has just set itself.
+ * That value has no row, so it is looked up in the arguments of the call.
+ */
 export const resolveTakenValues = (schema: string): string => `
   if ${hasReference("taken_values")} then
     taken_values := ${valuesOf(schema, "taken_values", "large_values[array_position(large_references, t.stored)]")};
   end if;`
 
 /**
- * Stores the large values of the committed requests, and sets `freed_references` and `freed_bytes`. `remaining` is an array
- * with the values that the changed cells have after the batch.
+ * Stores the large values of the committed requests, and sets `freed_references` and `freed_bytes`. `remaining` is an
+ * array with the values that the changed cells have after the batch.
  *
- * `is true` makes PostgreSQL use a hash table instead of a loop over both arrays. A value has a row already if an earlier copy
- * of the batch has stored it, and this copy moves it.
+ * `is true` makes PostgreSQL use a hash table instead of a loop over both arrays. `on conflict` is for a batch that was
+ * sent twice: its first copy may have stored a value already, which a take of this copy now moves.
  */
 export const saveLargeValues = (schema: string, remaining: string): string => `
     if large_references is not null then

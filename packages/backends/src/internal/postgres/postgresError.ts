@@ -37,8 +37,9 @@ const incompleteMillis = 2000
 const readOnlyMillis = 5000
 
 /**
- * For how long other attempts may succeed, in milliseconds. A failover, a restore or a reset takes the database away for a
- * while, and a running process waits for that. A process that is still opening reports it at once: its address may be wrong.
+ * Returns for how long a call is retried after this failure, in milliseconds. A failover, a restore or a reset takes
+ * the database away for a while, and a running process waits for that to end. A process that is still opening its store
+ * fails at once instead, because its address may be wrong.
  */
 export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): number => {
   if (["unreachable", "lost", "busy"].includes(kind)) return Infinity
@@ -69,14 +70,16 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
 ]
 
 /**
- * The SQLSTATEs that don't prove a rollback. A batch may be committed before its call ends (`syncSql.ts`). The
- * procedure turns each later error into `noReceipt`. But a cancellation or a lack of memory can come at any moment.
+ * The SQLSTATEs that don't prove that nothing was written. A call commits its batch in a first transaction, and writes
+ * the receipt in a second one (`syncSql.ts`). The procedure reports errors after the first commit as `noReceipt`. But a
+ * cancellation (57014) or a lack of memory (53200) can come at any moment.
  */
 const statesAfterCommit = [sqlStates.noReceipt, "57014", "53200"]
 
 /**
- * The commit that ends a call sends its notification, and may wait too long for that, or find the queue full. No procedure
- * runs by then, so such an error has no `where`.
+ * Two more SQLSTATEs can come after the batch is committed. The last commit of a call may send a notification, and then
+ * time out waiting for a lock (55P03), or find the queue of notifications full (54000). The procedure has returned by
+ * then, so such an error is recognized by its missing `where`.
  */
 const statesOfLastCommit = ["55P03", "54000"]
 
@@ -109,7 +112,8 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
     const isRefused = _tag === "AuthenticationError" || refusal.test(message)
     return failed(isRefused ? "denied" : (known ?? "unreachable"))
   }
-  // Only an ERROR of the server can prove that nothing was written. A FATAL one can follow the commit, as can a pooler's.
+  // Only the severity ERROR, from the server itself, proves that nothing was written. A FATAL error can come after the
+  // commit, and so can a connection error (class 08) that a pooler reports.
   const isRolledBack = (fields.severityUnlocalized ?? fields.severity) === "ERROR" && !state.startsWith("08")
   if (!isRolledBack) return failed("lost")
   // PostgreSQL has no code of its own for a value beyond 1 GB.

@@ -34,7 +34,10 @@ export const codeVersion = 1
 
 const noBytes = new Uint8Array(0)
 
-/** A command may stay in the log for long, so it has no spare bytes. */
+/**
+ * Returns a copy of exactly the written bytes. A command may stay in the log for long, and must not keep the larger
+ * buffer of the writer alive.
+ */
 const toBytes = (to: Writer): Uint8Array => new Uint8Array(to.finish())
 
 /** Encodes the command that creates the store, if no other node has done so. */
@@ -114,7 +117,10 @@ export class StoreMachine implements StateMachine, Recent {
     return () => void this.listeners.delete(listener)
   }
 
-  /** Encodes a batch. Its replies will be in the result, until `removeBatch`. */
+  /**
+   * Encodes a batch as a command. When this node applies that command, it puts the replies into the returned object,
+   * unless `removeBatch` was called before.
+   */
   addBatch(requests: ReadonlyArray<CommitRequest>): PendingBatch {
     const number = ++this.lastNumber
     const to = new Writer().number(Command.commit).text(this.runId).number(number)
@@ -146,7 +152,8 @@ export class StoreMachine implements StateMachine, Recent {
     if (!this.isCreated) throw new Error("the store was not created yet")
     const replies = this.machine.commit(requests)
     const batch = origin === this.runId ? this.pending.get(number) : undefined
-    // The log may have a command twice. The replies to the first copy say more.
+    // The log may have a command twice, if it was proposed again. The replies to the first copy are kept. Those to a
+    // repeated request have only its outcome, without details such as the keys of a conflict.
     if (batch !== undefined) batch.replies ??= replies
   }
 

@@ -54,7 +54,8 @@ export const commit = (
       machine.removeBatch(batch)
       return Effect.fail(tooLong(batch.command.length, maxCommandBytes))
     }
-    // If a voter is missing, the caller sends the batch again, and waits again.
+    // If waiting for all voters fails, the outcome counts as unknown. The caller then sends the batch again, and so
+    // waits for the missing voter again.
     const appliedByAll = Effect.mapError(node.awaitAll, (error) => unknownCommit(requests, error))
     const replies = propose(node, batch, requests, maxResendMillis).pipe(
       Effect.map((replies) => replies.map((reply, i) => refused[i] ?? reply)),
@@ -71,8 +72,9 @@ const writesNothing = ({ id, seal, writes }: CommitRequest): boolean =>
   id === undefined && seal !== true && writes.length === 0
 
 /**
- * Leaves out the entries of ranges that were read recently. They are only needed after the replicas have forgotten the
- * commits since then, and may be much longer than the rest.
+ * Leaves out the entries of the ranges that were read recently, because they may be much larger than the rest of the
+ * request. A replica checks such a range against its recent commits. It needs the entries only if it has forgotten some
+ * of the commits since the read.
  */
 const withoutEntries = ({ machine }: StoreMachine, request: CommitRequest): CommitRequest => {
   if (request.ranges.length === 0) return request
@@ -85,9 +87,9 @@ const withoutEntries = ({ machine }: StoreMachine, request: CommitRequest): Comm
 const noValue = new Value(new Uint8Array(0))
 
 /**
- * Replaces a request that this node has refused for a limit. Every replica refuses the replacement, because it has no
- * id. Other requests of the batch may depend on the original, so the replacement still shows which keys that would
- * write. It has no values, which may be too long to be sent.
+ * Returns a stand-in for a request that this node has refused because of a limit. Later requests of the batch may
+ * depend on the refused one, so the stand-in still shows which keys it would have written. It has no values, which may
+ * be too large to send. It has no effect: every replica refuses it, because it has no id.
  */
 const withoutEffect = (request: CommitRequest): CommitRequest => ({
   ...request,
@@ -122,7 +124,8 @@ const propose = (
     onFailure: (error) => Effect.fail(isResent ? unknownCommit(requests, error) : fromRaftError(error)),
     onSuccess: (): Answer => {
       const replies = batch.replies!
-      // The first copy may have taken effect and been forgotten. The caller asks for the outcomes.
+      // After a resend, `TooOld` does not prove that nothing was written. The first copy may have taken effect, and its
+      // outcome may have been forgotten since. So the caller must ask for the outcomes.
       return isResent && replies.some(({ _tag }) => _tag === "TooOld")
         ? Effect.fail(unknownCommit(requests))
         : Effect.succeed(replies)

@@ -83,7 +83,10 @@ export const raftFromText = (text: string): unknown => {
 
 type GivenSecrets = Pick<typeof RaftSettings.Type, "certificates" | "password" | "passwordFile">
 
-/** Reads the files among the secrets, and follows them. A file that can't be read counts as empty. */
+/**
+ * Returns the password and the certificates. Those that are given as paths are read from their files, and `updates`
+ * reports later changes of these files. A file that can no longer be read counts as empty.
+ */
 const secretsOf = ({ certificates, password, passwordFile }: GivenSecrets) => {
   const pems = certificates ? [certificates.certificate, certificates.key, certificates.authority] : []
   const paths = [...(passwordFile === undefined ? [] : [passwordFile]), ...pems.filter((pem) => !Settings.isPem(pem))]
@@ -103,7 +106,7 @@ const secretsOf = ({ certificates, password, passwordFile }: GivenSecrets) => {
       }
     }
   }
-  // A pipe can be read only once.
+  // Only regular files are watched for changes. A pipe can be read only once.
   const followed = new Map([...first].filter(([path]) => statSync(path).isFile()))
   return { ...withFiles(first), ...(followed.size > 0 && { updates: Stream.map(followFiles(followed), withFiles) }) }
 }

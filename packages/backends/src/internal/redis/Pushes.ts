@@ -2,9 +2,10 @@
  * Tells a `ChangeReader` of the commits in Redis. The server pushes them on the channels that the process has subscribed to
  * (`luaChanges.ts`), so following costs no call. For a user without these channels, one blocking call follows the whole log.
  *
- * The *follower* is the part of the `ChangeReader` that serves all streams of this process, and `listener` is its
- * interface. An *interest* is a channel of the store with a level of detail. Each has a channel in Redis, so one batch
- * may arrive in several messages, which this class joins.
+ * A `ChangeReader` has one *follower*, which reads the commits for all streams of this process. This class passes the
+ * commits to it through the interface `Listener`. An *interest* is a channel of the store, together with the level of
+ * detail that a stream wants of it. Each interest has its own channel in Redis. So one batch may arrive in several
+ * messages, which this class joins.
  */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -34,7 +35,10 @@ const startMillis = 5
 const maxBatches = 64
 const readBytes = 1024 * 1024
 
-/** The end of the name of the channel that every subscriber needs. */
+/**
+ * The names of a store's channels in Redis differ only in their endings. This is the ending of the common channel, to
+ * which every process with a stream subscribes.
+ */
 const common = ""
 
 /** The end of the name of the channel for an interest. */
@@ -59,9 +63,9 @@ export class Pushes {
   private readonly server: Pick<Server, "history">
   private readonly listener: Listener
   /**
-   * The ends of the names of the channels whose subscription the server has confirmed, and how many subscriptions each
-   * has. A name can have two: a subscription that was given up before its confirmation ends only then, when the next
-   * one may have begun.
+   * The confirmed subscriptions, counted by the ending of their channel's name. One name can have two for a moment. A
+   * subscription that is given up before its confirmation ends only after that confirmation, and a new one for the same
+   * name may have begun by then.
    */
   private readonly names = new Map<string, number>()
   private leaveCommon: Promise<() => void> | undefined
@@ -69,8 +73,8 @@ export class Pushes {
   private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
   private readonly quiet: NodeJS.Timeout
   /**
-   * Whether a subscription is missing. Pushes are ignored then, because the follower would take each for all that has
-   * changed.
+   * Whether a subscription has failed, or blocking reads are in use. Pushes are ignored then. They would lack the
+   * changes of some channel, and the follower takes each push as complete.
    */
   private isDeaf = false
   /** Whether `followByBlocking` has started. */
@@ -122,7 +126,10 @@ export class Pushes {
     }
   }
 
-  /** Streams go on without a subscription. They read the log, and try again with the next follower. */
+  /**
+   * Handles a failed subscription. The streams go on by reading the log. If the server refuses subscriptions, blocking
+   * reads take over. Otherwise `lose` makes the `ChangeReader` start a new follower, which subscribes again.
+   */
   private readonly onFailure = (error: unknown): (() => void) => {
     this.isDeaf = true
     if (/^(NOPERM|ERR)\b/.test(textOf(error))) void this.followByBlocking()
@@ -135,7 +142,7 @@ export class Pushes {
    */
   private readonly onMessage = (message: Buffer): void => {
     if (this.isDeaf) return
-    // A message was unreadable, so nothing tells what is missing.
+    // An empty buffer says that a message could not be read (`Subscriptions.ts`). It is unknown which commits it had.
     if (message.length === 0) return this.listener.lose()
     const from = new Reader(message)
     from.array()
@@ -156,7 +163,10 @@ export class Pushes {
     )
   }
 
-  /** Makes the follower read the commits up to a version from the log. */
+  /**
+   * Drops an incomplete batch, and reports `version` without any commits. The follower then sees that it has missed
+   * something, and reads the commits up to that version from the log.
+   */
   private miss(version: Version | undefined): void {
     this.open = undefined
     if (version !== undefined) this.listener.push(version, version, [])

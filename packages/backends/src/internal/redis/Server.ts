@@ -3,12 +3,13 @@
  * replaced server from acknowledging commits that will be lost.
  *
  * If a primary is paused and replaced, it may resume and run all waiting calls before it learns of its replacement. So
- * each call names its server, and has a deadline by that server's clock. After a silence as long as a failover, the
- * next call waits for `settleMillis`, because the old primary may still answer for a moment.
+ * each call names the server that it is meant for, and has a deadline by that server's clock. A script does nothing on
+ * another server, or after its deadline. If the server was silent for so long that it may have been replaced, the next
+ * call first waits for `settleMillis`. That gives an old primary time to learn of its replacement.
  *
- * A *history* is the random name of one epoch of the store. A script does nothing in another history than its call
- * names. This class then *opens* the store (`KnownStore.ts`), and sends the call again. Each transmission of a call is
- * a *copy*.
+ * A *history* is the random name of one epoch of the store. Each call names the history that this process knows, and
+ * the script does nothing if the store has another one. This class then *opens* the store (`KnownStore.ts`), and sends
+ * the call again. Each transmission of a call is a *copy*.
  */
 import { performance } from "node:perf_hooks"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -61,13 +62,19 @@ export interface Call {
   readonly asked?: CacheRequest
   /** Only for a call that opens the store. */
   readonly opening?: Opening
-  /** Opens the store before the call, until it is in an epoch after that of this version. */
+  /**
+   * If set, the store must be in a later epoch than this version before the call is sent. Unless this process has seen
+   * it there, it first opens the store, and asks for such an epoch.
+   */
   readonly above?: Version
 }
 
 const noCache: CacheRequest = { since: -1, channels: [] }
 
-/** Encodes the parts of a call that seldom differ from those of the last one. */
+/**
+ * Encodes the parts of a call that seldom change, so that the next calls can reuse the bytes: the names of the server
+ * and the history, and the channels of the read cache.
+ */
 const encodeUsual = (id: string, history: string, { channels, valueChannels }: CacheRequest) => {
   const lists = new Writer()
   for (const list of [channels, valueChannels ?? []]) {
@@ -78,7 +85,7 @@ const encodeUsual = (id: string, history: string, { channels, valueChannels }: C
   return { id, history, channels, valueChannels, nameBytes, channelBytes: lists.finish() }
 }
 
-/** A call, from its start to its result. Only one that has to wait gets an `AbortController`. */
+/** A call, from its start to its result. `sleeping` is created only when the call has to wait. */
 interface PendingCall {
   readonly call: Call
   readonly succeed: (response: ScriptResponse) => void
@@ -127,11 +134,11 @@ const sleepFor = (millis: number, pending: PendingCall): Promise<void> => {
 export class Server {
   private readonly connection: Connection
   private readonly options: Options
-  /** A call that creates the store, or begins a new history. The script that reads cannot do that. */
+  /** The call that opens the store: an empty batch. Only the commit script can create the store or begin a history. */
   private readonly openCall: Call
   /** A call that reads only the server's clock and the state of the store. */
   private readonly statusCall: Call
-  /** The name of the server that answered last, its clock at that time, and ours. */
+  /** From the last response: the name of the server, the time by its clock, and the time by this process's clock. */
   private id = ""
   private clockMillis = 0
   private lastAnswerMillis = -Infinity
@@ -184,7 +191,8 @@ export class Server {
   }
 
   /**
-   * Sends a copy. Its deadline comes from the server's time in the last response, so an old time is refreshed first.
+   * Sends a copy of the call. Its deadline is computed from the server's time in the last response. If that response is
+   * too long ago, this first asks the server for its time.
    */
   private attempt(pending: PendingCall, nowMillis: number): void {
     if (nowMillis - this.lastAnswerMillis < this.options.failoverMillis / 4) return this.sendCopy(pending)
@@ -206,6 +214,7 @@ export class Server {
     const resend = (code: number) =>
       this.prepareResend(code, server, pending).then((isOpened) => this.retry(pending, isOpened), onFailure)
     const { above } = pending.call
+    // The store must first reach a later epoch. So this acts as if the script had answered that it must be opened.
     if (above !== undefined && epochOf(this.known.version) <= epochOf(above)) return void resend(status.closed)
     const onReply = (bytes: Buffer) => {
       try {
@@ -230,7 +239,7 @@ export class Server {
     if (!isTransient(failure))
       return pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
     if (failure === "unknown") pending.mayHaveRun = true
-    // Without a connection, the error before it says more.
+    // Keeps the earlier error if this one only says that there is no connection. The earlier one tells why.
     if (!isOffline(error)) pending.lastFailure = [failure, error]
     // A server that became a replica keeps its connections, though its address may lead to the new primary now.
     if (isFromReplica(error)) this.connection.reconnect()
@@ -243,8 +252,8 @@ export class Server {
   }
 
   /**
-   * Makes the next attempt, unless `patienceMillis` are over. Opening the store is no failure, so with `isOpened` the
-   * attempt is made in any case.
+   * Makes the next attempt, or fails the call if `patienceMillis` have passed. `isOpened` says that the last copy did
+   * nothing only because the store had to be opened. That is not a failure, so the attempt is made in any case.
    */
   private retry(pending: PendingCall, isOpened = false): void {
     if (pending.isInterrupted) return
@@ -255,7 +264,10 @@ export class Server {
     pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
   }
 
-  /** Opens the store in an epoch after that of `above`, unless this process has seen it there. -1 stands for any epoch. */
+  /**
+   * Opens the store, and makes it reach a later epoch than that of the version `above`. With -1, any epoch will do. If
+   * this process has already seen the store in such an epoch, it only asks for the store's state.
+   */
   open<E>(above: Version, toError: (error: unknown) => E): Effect.Effect<void, E> {
     return this.call({ ...this.statusCall, above }, ignore, toError)
   }
@@ -275,13 +287,18 @@ export class Server {
     this.readStatus(await this.ask(this.statusCall, 0))
   }
 
-  /** Handles the status of a call that was meant for `server` and did nothing. Returns whether it has opened the store. */
+  /**
+   * Prepares the next copy of a call whose script has done nothing. `code` is the status of that script, and `server`
+   * the server that the call was meant for. Returns whether the store was opened meanwhile.
+   */
   private async prepareResend(code: number, server: string, pending: PendingCall): Promise<boolean> {
-    // The same server answers, but after so long a pause that another one may have replaced it.
+    // The call has missed its deadline on the same server. That server was paused for so long that another one may have
+    // replaced it, so wait until it would know.
     if (code === status.late && this.id === server) await sleepFor(settleMillis, pending)
     if (code !== status.closed) return code === status.done
     const { id } = this
     this.opened ??= this.openStep(this.known.opening(pending.call.above)).finally(() => (this.opened = undefined))
+    // Opening is a call, too, and may itself be late. So its status is handled in the same way.
     return this.prepareResend(await this.opened, id, pending)
   }
 
@@ -303,7 +320,10 @@ export class Server {
     return new Reader(await new Promise((resolve, reject) => this.send(call, deadline, resolve, reject)))
   }
 
-  /** Sends a call. If the server lacks its script or is full, that copy does nothing, and a second one follows. */
+  /**
+   * Sends one copy of a call. Two errors are handled here, by sending it once more. If the server does not know the
+   * script, the second copy has the script's text. If the server is out of memory, the second copy has `isFull`.
+   */
   private send(
     call: Call,
     deadline: number,
@@ -315,7 +335,7 @@ export class Server {
     const onError = (error: unknown) => {
       const failure = failureOf(error)
       if (failure === "unloaded" && isLoaded) this.send(call, deadline, onReply, onFailure, isFull, false)
-      // `luaFull.ts` says what the script does then.
+      // With `isFull`, the script makes room, and accepts only certain commits (`luaFull.ts`).
       else if (failure === "full" && !isFull) this.send(call, deadline, onReply, onFailure, true)
       else onFailure(error)
     }

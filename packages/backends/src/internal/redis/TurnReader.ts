@@ -66,7 +66,10 @@ export class TurnReader {
     })
   }
 
-  /** Joins the queue. Answers the read only if its ticket has ended, or if its push does not come. */
+  /**
+   * Joins the queue for turns, and checks the ticket now and then. Normally the pushed response arrives first, and
+   * interrupts this. It reads by itself only if the ticket is gone, or if it has the turn but no push has come.
+   */
   private queue(
     request: ReadRequest,
     { client, keys, slot = 0 }: TurnRequest,
@@ -105,7 +108,10 @@ export class TurnReader {
     return Effect.map(this.options.read(request, asked), (response) => ({ ...response, hasTurn }))
   }
 
-  /** Without a subscription, the script leaves the ticket out, and the read goes on without a turn. */
+  /**
+   * Subscribes to the channel for the responses. If that fails, the script finds no subscriber and drops the ticket,
+   * and the read goes on without a turn.
+   */
   private readonly listen: Effect.Effect<unknown> = Effect.promise(() => {
     const lose = () => void (this.subscription = undefined)
     return (this.subscription ??= this.options.connection.subscribe(this.name, this.onMessage, lose).catch(lose))

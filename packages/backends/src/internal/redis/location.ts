@@ -14,13 +14,14 @@ import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfA
 export interface Location {
   /**
    * `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster, or several
-   * Sentinels, by commas. The options below may follow, except `client`: `?namespace=desk&sentinel=main`. An
-   * option beside the address overrides it.
+   * Sentinels, by commas. You can add the options below to the address, except `client`:
+   * `?namespace=desk&sentinel=main`. If you give an option in both ways, the one in this object wins.
    */
   readonly url?: string | undefined
   /**
-   * What `createClient` or `createCluster` of the package `redis` returned, connected or not. The stores of this client
-   * share copies with its address, credentials and `keyPrefix`. They neither use nor close the client itself.
+   * What `createClient` or `createCluster` of the package `redis` returned, connected or not. Weft makes copies of this
+   * client, with its address, credentials and `keyPrefix`, and all stores with the same client share these copies. It
+   * neither uses nor closes the client itself.
    */
   readonly client?: OwnClient | undefined
   /**
@@ -73,7 +74,7 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
     (location.tls ?? location.serverName) !== undefined
   )
     return "The option tls or serverName was given, but redis:// does not encrypt. Use rediss://."
-  // Node would then trust all public authorities.
+  // With an empty `ca`, Node would trust all public authorities.
   if (location.tls?.ca === "") return "The option tls.ca is empty."
   if (client !== undefined && kindOfOwn(client) === undefined)
     return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."

@@ -25,7 +25,10 @@ export type Failure =
   | "unknown"
   /** The server has no memory left. Nothing was written. */
   | "full"
-  /** The server can't write to its disk. Nothing was written. Reads would wait behind a retry, so there is none. */
+  /**
+   * The server can't write to its disk. Nothing was written. The call is not retried, because reads of this process
+   * would wait for it meanwhile.
+   */
   | "unwritable"
   /** The commit changes too much at once. Nothing was written. */
   | "large"
@@ -52,7 +55,7 @@ export class ClosedError extends Error {
 /** A call that was not sent, because there is no connection to a primary now. */
 export class NotSent extends Error {}
 
-/** A failure that this store has found by itself, and that does not pass. */
+/** A failure that Weft has found by itself, and that a retry would not mend. */
 export class Refusal extends Error {
   readonly failure: "denied" | "misaddressed"
 
@@ -106,7 +109,7 @@ export const failureOf = (error: unknown): Failure => {
 /** Whether the error is a response of the server. */
 export const isResponse = (error: unknown): boolean => error instanceof Error && answered.has(classNameOf(error))
 
-/** For errors that need no handling, because the calls fail, too. */
+/** A handler for errors that need no handling, because the calls of the store report the same failure. */
 export const ignore = (): void => {}
 
 /** Whether the client had no connection, so the call was not sent. */

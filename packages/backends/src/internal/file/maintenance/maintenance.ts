@@ -90,7 +90,7 @@ export const integrity = (database: Database): Integrity => {
   return { cells, logRows, version, corruptions }
 }
 
-/** Creates an empty file that is as private as another one. SQLite would let all users read it. */
+/** Creates an empty file with the permissions of `other`. If SQLite created it, all users could read it. */
 export const createLike = (file: string, other: string): void =>
   fs.writeFileSync(file, "", { mode: fs.statSync(other).mode & 0o777 })
 
@@ -107,7 +107,10 @@ export const refuseExisting = (to: string): void => {
   throw invalidInput(message)
 }
 
-/** Copies a store that no process has open. It may have a log. It stays as it is, and may be on a read-only disk. */
+/**
+ * Copies the files of a store that no process has open, including its log or journal if it has one. The original is not
+ * changed, and may be on a read-only disk.
+ */
 export const copyFiles = (from: string, to: string): void => {
   for (const end of ["", "-wal", "-journal"]) {
     if (!fs.existsSync(from + end)) continue
@@ -116,7 +119,10 @@ export const copyFiles = (from: string, to: string): void => {
   }
 }
 
-/** Ends of the names of the files that belong to a database. SQLite would apply a journal to whatever file is beside it. */
+/**
+ * The endings of the files that belong to a database. They must be removed with it, because SQLite would apply a
+ * leftover journal to the next database of that name.
+ */
 const sideFiles = ["-journal", "-wal", "-shm"]
 
 export const removeDatabase = (file: string, ends: ReadonlyArray<string> = ["", ...sideFiles]): void => {

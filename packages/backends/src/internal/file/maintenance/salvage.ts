@@ -55,7 +55,10 @@ export const salvage = (store: string, to: string, partEnd: string): Maintenance
 /** Where SQLite's header has the size and the number of pages (https://www.sqlite.org/fileformat.html). */
 const header = { bytes: 100, pageBytesAt: 16, pagesAt: 28 }
 
-/** SQLite reads nothing of a file that is shorter than its header says. So this appends zeros, and says how many. */
+/**
+ * If the file is shorter than its header says, SQLite reads nothing of it. So this fills it up with zeros, and returns
+ * a description of what was missing.
+ */
 const fillMissingPages = (file: string): ReadonlyArray<string> => {
   const fd = fs.openSync(file, "r+")
   try {
@@ -99,14 +102,16 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
     writeCells(copy, writes)
   }
   copy.beginImmediate()
-  // This needs no index, because each block has its keys.
+  // Goes through the rows of the table, and not through its index, which may be corrupted. Each block has its keys.
   for (const rowid of readableRows(first, "blocks", 0)) put(read(() => corrupted.blockInRow(rowid).entries()) ?? [])
-  // Later changes may be only in the log. Some of them may also be older than the cells.
+  // The latest changes may be only in the log. But a change in these rows may also be older than the cell that the
+  // blocks have, so only newer changes are applied.
   const flushedTo = read(() => corrupted.flushedTo()) ?? 0
   for (const seq of readableRows(first, "batches", flushedTo)) {
     const commits = read(() => decodeBatch(corrupted.logRow(seq).body).commits) ?? []
     for (const { changes, version: at } of commits) {
-      // If the row omits the new value, an older one is deleted. A cell with the version of the row stays.
+      // The log row of a bulk load omits the new values, so `after` is missing. If the blocks have the cell of that
+      // load, it stays. If they have only an older cell, that one is deleted, because it is known to be outdated.
       const isNewer = ({ key }: KeyChange): boolean => (copy.blockAt(key).find(key)?.version ?? 0) < at
       put(changes.filter(isNewer).map(({ after, key }) => ({ key, cell: after })))
     }
@@ -126,7 +131,10 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   return corruptions
 }
 
-/** The ids of a table's rows after `seq`, from both ends to the first corrupted page, in order. */
+/**
+ * Returns the ids of a table's rows after `seq`, in order. It reads forwards up to the first corrupted page, and then
+ * backwards from the end of the table up to the last corrupted page.
+ */
 const readableRows = (
   first: (sql: string, seq: number) => unknown,
   table: "blocks" | "batches",

@@ -28,7 +28,10 @@ export interface Connection {
 }
 
 interface Use {
-  /** The `application_name` of a connection that listens. It makes no calls that would show its silence, so it pings. */
+  /**
+   * Set for a connection that only listens, as its `application_name`. Such a connection makes no calls that would
+   * reveal a silent server, so it sends pings.
+   */
   readonly listenerName?: string
   /** Called when the socket has closed. */
   readonly onClose?: (connection: Connection) => void
@@ -49,7 +52,10 @@ export class Silence extends Error {
   static readonly is = typeId(this, "PostgresSilence")
 }
 
-/** Most closed connections whose sessions a probe looks for. */
+/**
+ * A closed connection may leave its session running on the server, so probes end such sessions. This is the most closed
+ * connections that are remembered for that.
+ */
 const maxAbandoned = 256
 
 /** Bundlers accept a missing package only if its import is inside `try`. */
@@ -85,7 +91,7 @@ const inEitherWay = <A, R>(
 interface Shared {
   readonly watchdog: Watchdog
   readonly onSilence: Endpoint["onSilence"]
-  /** Makes later probes end the session of a connection. */
+  /** Adds the tag of a closed connection to the list of those whose sessions later probes end. */
   readonly abandon: (tag: string) => void
 }
 
@@ -94,7 +100,7 @@ class WatchedSocket {
   readonly tag = newTag()
   readonly socket: Socket
   private readonly watch: Watch
-  /** What had been written before the last call. */
+  /** How many bytes had been written to the socket before the last call began. */
   private answeredBytes = 0
   private hasCalled = false
 
@@ -108,17 +114,19 @@ class WatchedSocket {
       ping,
       drop: (why) => {
         for (const listener of onSilence) listener()
-        // The listener below abandons the tag first. Each question of a probe ends the sessions of abandoned tags, so
-        // this one frees the session at once. If it fails, the next probe does that.
+        // Ends the server's session of this connection as soon as the socket has closed. The `close` listener further
+        // down runs first, and abandons the tag. `isWorkingFor` is called only for its side effect: each query of a
+        // probe ends the sessions of all abandoned tags. If this query fails, the next probe does that.
         socket.once("close", () => void watchdog.prober.isWorkingFor(tag).catch(() => {}))
         socket.destroy(new Silence(why))
       }
     })
-    // The driver stops listening when TLS begins, and an error that nobody listens to ends the process.
+    // The driver removes its handler for errors when TLS begins, and an error without a handler ends the process.
     socket.on("error", () => {})
     socket.once("close", () => {
       this.watch.close()
-      // Failed attempts to connect have no session, and would push the others out of the list.
+      // A connection that has made no call is not abandoned. It may be a failed attempt to connect, which has no
+      // session, and many of these would push the real ones out of the list.
       if (this.hasCalled) abandon(tag)
     })
     this.watch.begin()
@@ -151,6 +159,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   const run = Effect.runPromiseWith(yield* Effect.context<never>())
   const ways: Array<PgConnection.Config> = configs.map((config) => ({
     ...config,
+    // This default is for probes, which run one statement at a time. `connect` sets its own value.
     multiplex: false,
     types: undefined,
     maxMessageSize: maxRowBytes
@@ -179,12 +188,13 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
         opened = new WatchedSocket(openSocket(config), shared, listenerName === undefined ? undefined : ping)
         return opened.socket
       }
-      // The driver wants a second socket only to cancel an interrupted call. A commit that waits for its standby would
-      // become visible by that, so the connection is closed instead.
+      // The driver asks for a second socket only to cancel an interrupted call. But cancelling a commit that waits for
+      // its standby would make it visible before the standby has it. So the connection is closed instead.
       opened.socket.destroy()
       throw new Error("a call of the store is never cancelled")
     }
-    // Only a multiplexed connection sends a statement before the response to the last one (`Behind` in `Server.ts`).
+    // Connections for calls are multiplexed, because only then does the driver send a statement before the response to
+    // the last one (`Behind` in `Server.ts`). The listening connection has no need for that.
     const multiplex = listenerName === undefined
     const made = yield* pg.make({
       ...config,

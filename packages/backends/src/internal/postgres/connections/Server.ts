@@ -2,7 +2,8 @@
  * A small pool of connections to one database, which all its stores share. A call is one statement in a transaction of its
  * own, so it works through a pooler. It is sent again until the server answers, which the ids of commits make safe.
  *
- * The pool is never the user's: their transactions could hold all its connections while they wait for a read.
+ * The store never uses the pool of the user's own SQL client. The user's transactions could hold all connections of
+ * that pool while they wait for a read of the store, which would then never get one.
  */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Clock from "effect/Clock"
@@ -40,8 +41,9 @@ export interface Response<Row> {
 }
 
 /**
- * Sends a statement behind a call on the same connection, without waiting for the response to that call. Nobody retries the
- * statement, and it may even overtake the call. So it must be a mere shortcut.
+ * Sends a statement right behind a call, on the same connection, without waiting for the response to that call. The
+ * statement is not retried, and it may even overtake the call. So use it only to speed up something that also happens
+ * without it, as `Announcer.ts` does.
  */
 export type Behind = (
   query: (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, SqlError>
@@ -49,9 +51,10 @@ export type Behind = (
 
 export interface Server {
   /**
-   * Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows.
-   * `isOpening`: the caller has had no response yet, so it does not wait for a restore or a failover to end.
-   * `behind` is left out behind a pooler.
+   * Runs a statement, and retries it for `patienceMillis`. Nothing checks that its rows have the type `Row`.
+   *
+   * With `isOpening`, the caller has had no response from this server yet. The call then fails at once during a restore
+   * or a failover, instead of waiting for its end. `behind` is ignored if the connection goes through a pooler.
    */
   readonly query: <Row>(
     sql: string,
@@ -60,8 +63,8 @@ export interface Server {
     behind?: Behind
   ) => Effect.Effect<Response<Row>, CallFailed>
   /**
-   * Like `query`, for a statement that may wait for long. No other call waits for it, and such statements leave half of the
-   * pool to the others. Returns `None` if their own half is in use.
+   * Like `query`, for a statement that may wait for a long time, such as a wait for a turn. No other call queues behind
+   * it. These statements may use only half of the pool, and this returns `None` if that half is in use.
    */
   readonly wait: <Row>(
     sql: string,
@@ -114,7 +117,7 @@ const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, C
         ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby", mayHaveRun: false }))
         : Effect.succeed({
             serverName: String(row["server"]),
-            // A pooler makes up the number that it gives its clients.
+            // A pooler gives its clients a process id of its own, which differs from that of the server's process.
             isDirect: row["pid"] === driver.processId,
             isReadCommitted: row["isolation"] === "read committed",
             isDurable: row["fsync"] === "on"
@@ -139,8 +142,8 @@ const send = ({ driver, tag, watched }: Connection, session: Session, sql: strin
 }
 
 /**
- * Sends the statement of `behind` in a fiber. That fiber starts after its parent has sent the call, and ends with the
- * connection at the latest.
+ * Sends the statement of `behind` in a new fiber. That fiber starts only after the current one has sent its call. It
+ * ends when the connection closes, at the latest.
  */
 const forkBehind = ({ driver, tag }: Connection, behind: Behind) =>
   Effect.forkDetach(Effect.suspend(() => behind((sql, params) => driver.query(tag + sql, params))))
@@ -186,7 +189,8 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
       duration: drainMillis,
       orElse: () => Pool.invalidate(pool, connection)
     }).pipe(withRealClock)
-  // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
+  // When one connection is silent, all are retired. A NAT or a failover silences all of them at once, and a call would
+  // otherwise time out on one after the other.
   endpoint.onSilence.add(retireAll)
   yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
   return {
@@ -204,9 +208,11 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
 const readOnlyGapMillis = 30_000
 
 /**
- * Measures for how long the server has refused writes. A read waits for the pending commits that write its keys. If
- * each commit were retried for its own full time on a read-only server, one would always be pending, and the read would
- * never run. So all commits count their time from the start of the period.
+ * Measures for how long the server has been refusing writes. All commits count their time for retries from the start of
+ * this period, and not from their own first failure.
+ *
+ * The reason is that a read waits for the pending commits that write its keys. If each new commit were retried for the
+ * full time, some commit would always be pending on a read-only server, and the read would never run.
  */
 class ReadOnlyPeriod {
   private firstMillis = 0
@@ -234,15 +240,17 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       const call = send(connection, known, sql, params)
       const sent = behind !== undefined && known.isDirect ? Effect.andThen(forkBehind(connection, behind), call) : call
       const handled = Effect.catch(sent, (error) => onFailure(connection, callFailed(error, true)))
-      // If an interrupted call fails after its `begin`, nobody hears of that, and the next call finds a failed transaction.
+      // If the database's default is not READ COMMITTED, `send` wraps the call in `begin` and `commit`. Should an
+      // interrupted call fail in between, the next call would find a failed transaction. So the connection is closed
+      // after an interruption.
       return known.isReadCommitted ? handled : Effect.onInterrupt(handled, () => pool.invalidate(connection))
     }
     return Effect.matchEffect(inspect(connection), {
       onFailure: (failure) => onFailure(connection, failure),
       onSuccess: (session) => {
         sessions.set(connection, session)
-        // The address was switched, and the old server may still run. Commits there would be lost, and a listener would
-        // hear nothing.
+        // The address leads to another server now, and the old one may still be running. Commits there would be lost,
+        // and a connection that listens there would hear nothing. So all other connections are closed.
         if (newest !== undefined && newest.serverName !== session.serverName) {
           pool.retireAll(connection)
           options.endpoint.closeAll(connection)
@@ -257,7 +265,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     if (kind === "busy" && sessions.get(connection)?.isReadCommitted === true) return Effect.fail(failure)
     const hint = Silence.is(cause) && newest?.isDirect === false ? poolerHint : ""
     const explained = new CallFailed({ kind, message: message + hint, cause, mayHaveRun })
-    // It may be within a failed transaction, or lead to a server that is no longer the primary.
+    // The connection is not used again. It may be within a failed transaction, or lead to a former primary.
     return Effect.andThen(pool.invalidate(connection), Effect.fail(explained))
   }
   const retrying = <Row>(attempt: () => Attempt, isOpening: boolean) =>
@@ -293,7 +301,8 @@ const retried = <Row>(
   patienceMillis: (failure: CallFailed) => number,
   { logs }: Endpoint
 ): Effect.Effect<Response<Row>, CallFailed> => {
-  // Counts from the first failure, so that a process that was paused tries once more.
+  // The time counts from the first failure, and not from the start of the call. So a process that was paused during its
+  // first attempt still tries again.
   let sinceMillis: number | undefined
   const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
     Effect.matchEffect(attempt(), {
@@ -305,8 +314,8 @@ const retried = <Row>(
         sinceMillis ??= performance.now()
         if (performance.now() - sinceMillis >= patienceMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
-        // A log of outages that learns of a failure probes the server, and a process may have a thousand stores there.
-        // So only the first log is told.
+        // Each store has a log of outages, which tests the server when it is told of a failure. A process may have a
+        // thousand stores on this server, so only the first log is told.
         const [log] = logs
         log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
         const backoff = withRealClock(Effect.sleep(backoffMillis))

@@ -14,8 +14,8 @@ const foreignName =
   /^(\w+[_-][\w-]+|host|port|user|password|dbname|options|ssl|sslmode|sslaccept|sslnegotiation|sslsni|sslcompression|gssencmode|keepalives|uselibpqcompat|schema|currentSchema|pgbouncer|pool|supa|workaround|charset|serverVersion|timezone|TimeZone|prepare|prepareThreshold)=/
 
 /**
- * The names of `foreignName` that must not be ignored: protection that the driver lacks, and attempts to set something
- * of Weft.
+ * Parameters that match `foreignName`, but must not be ignored. Some ask for a protection that the driver does not
+ * offer. Those that begin with `weft` are probably meant as a setting of Weft.
  */
 const refusedParameter = /^(gssencmode=require|require_auth=|ssl_m(in|ax)_protocol_version=|weft[_-])/
 
@@ -39,7 +39,8 @@ export const postgresFromText = (address: string): object => {
   if (query === undefined) return { url: address }
   const parameters = query.split("&").filter((parameter) => parameter !== "")
   const foreign = parameters.filter(isForeign).join("&")
-  // For Prisma, `sslcert` is the authority of the server's certificate. A client's certificate would come with its key.
+  // In libpq, `sslcert` is the client's certificate. In Prisma, it is the authority that has signed the server's. A
+  // client's certificate would come with its key. So without a key or another authority, it has Prisma's meaning.
   const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query)
     ? settingNames
     : { ...settingNames, sslcert: "tls.ca" }
@@ -65,15 +66,19 @@ type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
 /** One way to connect: with these options of TLS, or without it. */
 type Way = ConnectionOptions | false
 
-/** The `sslmode` of an address. Other tools have words of their own for it, and certificates ask for a check. */
+/**
+ * Returns the `sslmode` of an address. It also translates the parameters with which other tools say the same. If
+ * certificates are given without a mode, the server's certificate is fully verified.
+ */
 const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string => {
-  // As in libpq, the last one counts. Postgres.js and asyncpg take any mode for `ssl`.
+  // As in libpq, the last of several parameters counts. Postgres.js and asyncpg also accept a mode in `ssl`.
   const [mode, ssl] = [parameters.getAll("sslmode").at(-1), parameters.getAll("ssl").at(-1)]
   const named = mode ?? { true: "require", 1: "require", false: "disable", 0: "disable" }[ssl ?? ""] ?? ssl
   if (named === "disable" || named === "verify-ca") return named
   if (parameters.get("sslaccept") === "accept_invalid_certs")
     return named === "require" ? "no-verify" : (named ?? "prefer")
-  // The driver has no channel binding. A check of the certificate also keeps out a server that is not the one named.
+  // Channel binding protects against a server that only poses as the named one. The driver does not have it, so a full
+  // check of the certificate takes its place.
   const asksForCheck =
     parameters.get("channel_binding") === "require" ||
     parameters.get("sslaccept") === "strict" ||
@@ -88,8 +93,9 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
 export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {
   const { hostname, searchParams } = url
   const full = { ...certificates }
-  // Anybody can get a certificate of a public authority for some name. So the host name is checked unless the user has
-  // given an authority.
+  // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with an authority
+  // of the user's own, because anybody can get some certificate from a public one. So without `ca`, the host name is
+  // checked, too.
   const byAuthority = full.ca === undefined ? full : { ...full, checkServerIdentity: () => undefined }
   const unchecked = { ...full, rejectUnauthorized: false }
   const encrypted = full.ca === undefined ? unchecked : byAuthority

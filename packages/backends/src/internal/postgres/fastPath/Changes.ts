@@ -17,8 +17,8 @@ import type { LargeValues } from "../largeValues.ts"
 import { noTakes, takeParameters, Takes } from "./Takes.ts"
 
 /**
- * For each change of a counter: its index, that of the counter's change before it or 0, the amount, and 1 for an `Add` or
- * 0 for a `Count`.
+ * The numbers that describe a change of a counter: the index of the change, the index of the previous change of the
+ * same counter (or 0), the amount, and whether it is an `Add` (1) or a `Count` (0).
  */
 export const additionFields = ["change", "previous", "delta", "isAdd"] as const
 
@@ -39,7 +39,7 @@ export const changeParameters = Object.entries({
   ...takeParameters
 })
 
-/** What may be assumed of a key, besides its version. */
+/** Values of `assumed_versions` besides a real version: the key must be absent, must be present, or is not checked. */
 export const assumptions = { absent: 0, present: -1, nothing: -2 } as const
 
 /** What a process knows of its store. The server checks whatever follows from it. */
@@ -91,7 +91,7 @@ const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.L
   return batch.every(({ id }, i) => id?.client === first.client && id.sequence === first.sequence + i)
 }
 
-/** After the batch, the store may forget the outcomes of its client below this sequence. */
+/** Returns the sequence number below which the store may forget the outcomes of this client after the batch. */
 const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): number =>
   batch.reduce(
     (max, { resolvedBelow }) => Math.max(max, resolvedBelow),
@@ -105,7 +105,7 @@ class ChangeList {
   private readonly knowledge: Knowledge
   /** The number of the current request. Numbers and indexes count from 1, as in SQL. */
   private number = 0
-  // By change. The server fills in the values of counters.
+  // These three arrays have an element for each change. A counter has no value here: the server computes it.
   private readonly keys: Array<Key | undefined> = []
   private readonly requests: Array<number> = []
   private readonly values: Array<Value | undefined> = []
@@ -130,8 +130,8 @@ class ChangeList {
   }
 
   /**
-   * Whether takes may touch each other's keys, or a key that the batch names. The server gives up if a take would
-   * overwrite a cell. So a key that is assumed to be present need not count as a target.
+   * Whether the takes may touch each other's keys, or a key that the batch names. If a named key is assumed to be
+   * present, it does no harm that a take could move a cell to it: the server gives up if a take would overwrite a cell.
    */
   meetsTakes(): boolean {
     const { assumed, takes } = this
@@ -187,8 +187,9 @@ class ChangeList {
   }
 
   /**
-   * Guesses whether a key that a `Count` counts is absent, and lets the server check the guess. A key that the cache
-   * has never seen is usually new, unless it is counted for its deletion.
+   * A `Count` adds to a counter how many of some keys are absent. This guesses whether one of these keys is absent, and
+   * lets the server check the guess. If the cache knows nothing of the key, the guess is that it is new, unless the
+   * `Count` is for deletions (`delta` is negative).
    */
   private assumeAbsent(key: Key, { delta }: Count): boolean {
     if (!this.assumed.has(key)) {

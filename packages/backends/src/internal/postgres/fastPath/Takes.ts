@@ -2,8 +2,11 @@
  * Collects the takes of a *simple* batch, which is one that the fast path can store (`Changes.ts`), and encodes them as
  * arguments of the procedure `commit_changes`. Pure.
  *
- * The server reads the first cells of each range once, for all takes from that range. Each cell that may be taken has a
- * *position* in the batch, which says to which take it goes.
+ * The server reads the first cells of each range once, for all takes from that range. The cells that the batch may take
+ * are numbered through, and each take owns a run of these *positions*, as long as its limit. For example, two takes of
+ * 3 cells own the positions 1 to 3 and 4 to 6.
+ *
+ * The *front* of a range is a key before which the range is known to be empty (`Fronts.ts`).
  */
 import type { Take } from "@weft/domain/core/commits/Commit"
 import { maxTakenKeys } from "@weft/domain/core/commits/Limits"
@@ -14,10 +17,13 @@ import type { Front } from "../Fronts.ts"
 /** For each range, in `range_keys`. `to` is null if its cells are deleted. */
 export const rangeKeyFields = ["start", "end", "front", "to"] as const
 
-/** For each range, in `range_numbers`: the version of its front, the position before its first cell, and the most cells. */
+/**
+ * For each range, in `range_numbers`: the version at which its front was valid, the position before its first cell, and
+ * the most cells that are taken from it.
+ */
 export const rangeNumberFields = ["frontVersion", "offset", "limit"] as const
 
-/** For each take, in `takes`: the number of its request, and its own number among the writes of that. */
+/** For each take, in `takes`: the number of its request, and its own number among the writes of that request. */
 export const takeFields = ["request", "write"] as const
 
 export const takeParameters = {
@@ -36,7 +42,10 @@ export const noTakes = /* @__PURE__ */ Object.keys(takeParameters).map(() => nul
 
 interface TakenRange {
   readonly to: Key | undefined
-  /** All have one length. Otherwise two cells could be moved to the same key. */
+  /**
+   * The suffixes that the takes add to the moved keys. All must have the same length, or else two cells could be moved
+   * to the same key.
+   */
   readonly suffixes: Set<string>
   readonly suffixLength: number
   readonly takes: Array<{ readonly take: Take; readonly request: number; readonly write: number }>
@@ -46,7 +55,7 @@ export class Takes {
   /** By their prefixes. */
   private readonly ranges = new Map<Key, TakenRange>()
   private request = 0
-  /** How many cells the takes of that request may move. */
+  /** How many cells the takes of the current request, `request`, may move together. */
   private limit = 0
 
   /** Returns whether the batch is still simple. */
@@ -62,13 +71,16 @@ export class Takes {
     return range.to === to && range.suffixLength === suffix.length && this.limit <= maxTakenKeys
   }
 
-  /** Whether takes of different ranges may meet in a key. */
+  /** Whether takes from different ranges may touch the same key. */
   overlap(): boolean {
     const prefixes = [...this.ranges].flatMap(([from, { to }]) => (to === undefined ? [from] : [from, to])).sort()
     return prefixes.some((prefix, i) => i > 0 && prefix.startsWith(prefixes[i - 1]!))
   }
 
-  /** Whether a take may move one of some keys, or move a cell to one for which `mayBeTarget` holds. */
+  /**
+   * Whether a take may move one of `keys`, or move a cell to one of them. Only keys for which `mayBeTarget` holds count
+   * in the second case.
+   */
   meet(keys: ReadonlyArray<Key | undefined>, mayBeTarget: (key: Key) => boolean): boolean {
     const { ranges } = this
     const byTarget = new Map<Key, TakenRange>()

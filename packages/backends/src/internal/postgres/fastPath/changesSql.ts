@@ -26,7 +26,7 @@ const onlyRange = field("range_keys", "1", rangeKeyFields)
 const rangeNumber = field("range_numbers", `r * ${rangeNumberFields.length} + 1`, rangeNumberFields)
 const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeFields)
 
-/** In `cell_rows`: a later change of the batch replaces this one. No row has this address. */
+/** Stands in `cell_rows` for a change that a later change of the batch replaces. No real row has this address. */
 const replaced = "'(0,0)'::tid"
 
 /** Gives up if the store must be opened first, or if a request has a base in the future or in another epoch. */
@@ -108,9 +108,9 @@ const takenCells = (schema: string): string => `
       ) c order by c.take, c.key`
 
 /**
- * Checks in the log that the only range of the takes is still empty, which saves the statement of the takes. That
- * statement takes much longer to start. The case is common: each `add` of a job takes from the idle workers, and in a
- * backlog finds none.
+ * If the batch takes from only one range, and the process has seen that range empty, this checks in the log that it is
+ * still empty. That is much faster than the statement in `takeCells`, which can then be skipped. The case is common:
+ * each `add` of a job tries to take an idle worker, and finds none while there is a backlog.
  */
 const confirmEmpty = (schema: string): string => `
   if empty_at between 0 and head.version - 1 and cardinality(range_keys) = ${rangeKeyFields.length} then
@@ -120,8 +120,9 @@ const confirmEmpty = (schema: string): string => `
   end if;`
 
 /**
- * Adds the changes of the takes. `commit_batch` deals with a take that overwrites a cell, or may reach a limit. An `exists`
- * for the targets could get a plan that reads the whole store.
+ * Adds the changes of the takes. Gives up if a take would overwrite a cell or may reach a limit, and leaves these cases
+ * to `commit_batch`. The targets are checked with `count` and not with `exists`, for which PostgreSQL could choose a
+ * plan that reads the whole store.
  */
 const takeCells = (schema: string): string => `${confirmEmpty(schema)}
   if empty_at <> head.version then
@@ -165,8 +166,8 @@ const sortChanges = `
 
 /**
  * Records the outcomes in the row of the client. This is the last check, and the first write. It gives up if the client
- * is unknown, or may have sent these ids before. The ids of `PostgresTx` arrive in any order, so a lower id may still
- * be new.
+ * is unknown, or may have sent one of these ids before. An id below the highest known one is not refused for that
+ * alone, because the ids of `PostgresTx` arrive in any order.
  */
 const saveClient = (schema: string): string => `
   current_version := head.version + cardinality(commit_sequences);

@@ -19,7 +19,10 @@ import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Server } from "../connections/Server.ts"
 
-/** The watermark costs a call. It is renewed after so many rows, or after so many commits and milliseconds. */
+/**
+ * Asking for the watermark costs a call. So it is renewed only when reads have found `rows` rows, or when the store has
+ * made `commits` commits and `millis` milliseconds have passed.
+ */
 const renewal = { rows: 64, commits: 64, millis: 1000 }
 
 /** A crash or an operator may set the sequence back without a new epoch. So a gap lasts only so many milliseconds. */
@@ -57,7 +60,7 @@ export class InboxFronts {
 
   /** `schema` is quoted. */
   constructor(server: Server, schema: string, namespace: string) {
-    // The read beside this call reports an error that lasts.
+    // This call always runs beside a read. Its errors are ignored, because that read reports any error that lasts.
     this.ask = Effect.suspend(() =>
       server.query<Watermark>(`select * from ${schema}.inbox_watermark($1)`, [namespace])
     ).pipe(
@@ -90,7 +93,8 @@ export class InboxFronts {
       if (epochOf(reply.version) !== this.epoch) this.clear()
       this.epoch = epochOf(reply.version)
       this.version = reply.version
-      // Relayed rows may be back in a new epoch.
+      // The read has skipped gaps, but the store is in a new epoch, in which relayed rows may be back. So it is
+      // repeated, now without gaps.
       if (this.epoch !== epoch && reply.ranges.length > parts.length) return this.read(request, send)
       let next = 0
       const ranges = request.ranges.map((range, i) => {

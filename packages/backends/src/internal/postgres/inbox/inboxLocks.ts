@@ -10,11 +10,13 @@
  * | `silent`, of a queue | shared, by the transaction | each caller that has seen no sleeper |
  * | `notifying`, of the database | by the transaction | one of the callers that notify |
  *
- * A listener takes `sleepers`, and then polls until `silent` is free. A caller takes `silent`, and then tests `sleepers`.
- * So at least one of them notices the other. Nobody waits for a lock, and the lock of a dead process ends with its session.
+ * A listener takes `sleepers`, and then polls until `silent` is free. A caller takes `silent`, and then tests
+ * `sleepers`. So at least one of them notices the other: either the caller notifies, or the relay polls until the
+ * caller has ended. Nobody waits for a lock, and the locks of a dead process end with its session.
  *
- * A lone caller loses nothing by its notification. A caller that can't get `notifying` says so in its payload. The listener
- * then releases `sleepers`, and its relay polls while it finds rows.
+ * A notification slows a caller down only if others notify at the same time. A caller notices that when it can't get
+ * `notifying`, and then says in its payload that callers *contend*. The listener then releases `sleepers`, so that the
+ * callers stop notifying, and its relay polls for as long as it finds rows.
  */
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
@@ -26,29 +28,41 @@ export type Relay = Parameters<Inbox["watch"]>[1]
 /** The first key of each lock. */
 export const locks = { sleepers: 0x57_66_49_01, silent: 0x57_66_49_02, notifying: 0x57_66_49_03 }
 
-/** The server's table of locks is limited, so queues share 2^10 keys. A shared key only costs notifications. */
+/**
+ * The server's table of locks is limited, so all queues share 2^10 keys for their locks. If two queues have the same
+ * key, that only causes needless notifications.
+ */
 const keyBits = 10
 
-/** `name` is an expression for the name that the relay listens to, which ends with a hash. */
+/**
+ * Returns SQL for the second key of a queue's locks. `name` is an SQL expression for the name that the relay listens
+ * to. That name ends with a hash, from which the key is taken.
+ */
 export const lockKeySql = (name: string): string => `('x' || right(${name}, 3))::bit(${keyBits})::int`
 
-/** The payload of a caller that notifies beside another one. */
+/** The payload of a caller that notifies at the same time as another one. */
 const contended = "contended"
 
-/** A relay stays asleep unless its last notification was so recent, in milliseconds. */
+/** A relay begins to poll only if a `contended` notification follows the one before within so many milliseconds. */
 const recentMillis = 1000
 
 /** Time between two reads of a relay that is awake, in milliseconds. */
 const awakePollMillis = 25
 
-/** A relay sleeps again after so many polls without a row. After `maxAwakePolls` it tests whether callers still contend. */
+/**
+ * A relay sleeps again after `quietPolls` polls in a row without a row. After `maxAwakePolls` it does so in any case,
+ * to find out whether the callers still contend.
+ */
 const quietPolls = 8
 const maxAwakePolls = 200
 
 /** Longest time between two tests for the end of a silent caller, in milliseconds. */
 const maxSilentPollMillis = 1000
 
-/** The end of `add_job`. The test of `sleepers` is one expression, so that no cancel comes before its unlock. */
+/**
+ * The end of `add_job`, which notifies if a relay sleeps. It tests `sleepers` by locking and unlocking it. Both are in
+ * one expression, so that a cancellation can't come between them and leave the lock held.
+ */
 export const wakeRelaySql = (name: string, key: string): string => {
   const nobodySleeps = `(pg_try_advisory_lock(${locks.sleepers}, ${key}) and pg_advisory_unlock(${locks.sleepers}, ${key}))`
   return `-- The first test keeps callers that notify from holding the lock for whose release a relay polls.
@@ -71,7 +85,7 @@ const stayAwake = Effect.fnUntraced(function* (relay: Relay) {
 /** Wakes a relay whenever its inbox may have a new row, until it is interrupted. */
 export const listenToInbox = Effect.fnUntraced(function* ({ driver, tag }: Connection, name: string, relay: Relay) {
   const notifications = yield* driver.listen(name)
-  // An interrupted call would close the connection.
+  // Calls a function for an advisory lock. It is uninterruptible, because an interruption would close the connection.
   const call = (lockFunction: string, lock: number) =>
     driver.query(`${tag}select ${lockFunction}(${lock}, ${lockKeySql("$1::text")}) as is_done`, [name]).pipe(
       Effect.map(({ rows }) => rows[0]!["is_done"] === true),

@@ -40,7 +40,10 @@ const idValue = literal(InboxCells.idValue().bytes)
 const partOf = (text: string): string =>
   `${literal(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal("\0")}`
 
-/** A commit must be able to name the key of an id cell. This is what `keyBytes` leaves for its queue and its id. */
+/**
+ * The most bytes of a queue's name and a job's id together. Beside each row, `add_job` inserts an *id cell*, by which
+ * the row is found. Its key contains both, and must stay within `keyBytes`, or no commit could delete it.
+ */
 const maxNamesBytes =
   maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
 
@@ -48,8 +51,9 @@ const maxNamesBytes =
 const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
 
 /**
- * Before a transaction draws its first position, it takes a shared advisory lock whose key has a lower number of the
- * sequence. So `pg_locks` shows below which number no row can appear any more. The key's other bits stand for the schema.
+ * Before a transaction draws its first position from the sequence, it draws one more number, and takes a shared
+ * advisory lock with that number as its key. All its positions are higher. So the lowest key in `pg_locks` shows below
+ * which number no new row can appear. The number has this many bits, and the other bits of the key identify the schema.
  */
 const numberBits = 48
 const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(schema).slice(0, 3), 16)
@@ -85,9 +89,11 @@ from ${schema}.stores head, lateral (
 `
 
 /**
- * `add_job` reads only `stores`, and takes no lock that a commit of the store takes. So it works at any isolation level, and
- * two callers never conflict. The version of its cells is arbitrary, because no other cell ever has their keys.
- * A position is the start of the epoch and a number of the sequence, in hex, and a UUID.
+ * `add_job` reads only `stores`, and takes no lock that a commit of the store takes. So it works at any isolation
+ * level, and two callers never conflict.
+ *
+ * Its cells always get the version 1. Any version would do, because their keys are unique, and so they never replace a
+ * cell. A position consists of the first version of the epoch and a number of the sequence, both in hex, and a UUID.
  */
 const addJobSql = (schema: string): string => `
 -- Adds a job when the caller's transaction commits, and returns its id. The caller needs no right to the tables.

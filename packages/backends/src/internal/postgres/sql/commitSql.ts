@@ -2,8 +2,8 @@
  * The procedure that validates and applies a batch of requests in one call. It repeats the rules of
  * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
  *
- * It works on cells in arrays (`slotsSql.ts`). A function that changes an array of its caller would copy it, so the parts
- * below are strings, and not functions.
+ * The procedure keeps the cells in arrays (`slotsSql.ts`). In PL/pgSQL, a function that changes an array of its caller
+ * has to copy it. So the parts below are not SQL functions, but pieces of text that form one procedure.
  *
  * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their slots, and to all
  * other bytes by their index in `blobs`.
@@ -81,8 +81,9 @@ const variables = (schema: string): string => `
   new_values bytea[];${logVariables}`
 
 /**
- * Each short process is a new client. Counting the clients takes milliseconds, and a stored count would be a busy row. So a
- * store looks for clients to forget only about once in this part of its limit.
+ * Each short-lived process is a new client, so old clients must be forgotten. Counting the clients takes milliseconds,
+ * and a stored count would be a row that changes all the time. So only some new clients trigger the cleanup, chosen by
+ * the hash of their name: about one for each 64th of the limit `clients`.
  */
 const forgetParts = 64
 
@@ -174,8 +175,9 @@ const checkReads = `
     cursor_at := cursor_at + ${request.reads} * ${readFields.length};`
 
 /**
- * Whether a range has other entries than were read. The table must have the batch's writes in it. A range that depends on a
- * request is compared with the store before the batch. The entries are joined as `commitCodec.ts` joins them.
+ * Returns SQL for whether a range now has other entries than the request has read. The writes of the batch so far must
+ * be saved in the table. If the range was read on top of an earlier request of this batch, the entries are compared
+ * with the store as it was before the batch. They are encoded as in `joinEntries` of `commitCodec.ts`.
  */
 const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blobs[${range.entries}] <> (
           select coalesce(string_agg(int4send(length(e.key)) || e.key || float8send(e.version), '' order by e.key), '')
@@ -190,7 +192,10 @@ const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blo
           ) e
         )`
 
-/** Sets `outside_count`. Many requests may check the same range, so it goes on where it has stopped for the last of them. */
+/**
+ * Sets `outside_count` to the number of the batch's first changes that are outside the range. Many requests may check
+ * the same range, so it goes on counting from where it stopped for the last of them.
+ */
 const countChangesOutside = `
           outside_count := case when range_ends[${range.start}] = ${range.end} then changes_outside[${range.start}] else 0 end;
           while change_keys[outside_count + 1] < start_key or change_keys[outside_count + 1] >= end_key loop

@@ -29,13 +29,19 @@ export const epochShift = Math.log2(maxNumber + 1)
 /** Whether the tables show no loss in the store `head`. */
 export const isWhole = "head.is_marked and head.has_log and head.has_cells"
 
-/** Whether the store `head` is the one that the caller has seen, in the same epoch. Otherwise the caller must open it. */
+/**
+ * Whether the store `head` shows no loss, is the store that the caller has seen, and has the caller's version in its
+ * present epoch. Otherwise the caller must open the store again.
+ */
 export const isIntact = `(${isWhole} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
 
-/** Tells a server from all others, and from itself before its last start. */
+/** The name of a server: the time of its start. So a server also gets a new name when it restarts. */
 export const serverNameSql = "encode(timestamptz_send(pg_postmaster_start_time()), 'hex')"
 
-/** A snapshot from before the lock would hide the last commits. */
+/**
+ * Fails at other isolation levels. These keep a snapshot from before the wait for the store's lock, which would hide
+ * the latest commits.
+ */
 export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
     raise 'This function of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
   end if;`
@@ -72,8 +78,9 @@ const requireOwnTables = (schema: string): string => {
 }
 
 /**
- * Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. If the log was
- * emptied, only the cells can tell which large values it has kept.
+ * Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. It also
+ * deletes the large values that only the old log needed (`largeValues.ts`). Normally the log lists them. If the log was
+ * emptied, they are found by comparing all large values with the cells.
  */
 const startEpoch = (schema: string): string => `if head.has_log then
       with dropped as (delete from ${schema}.log where store = head.id returning freed)

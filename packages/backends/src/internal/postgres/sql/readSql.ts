@@ -25,12 +25,16 @@ const maxMissedKeys = 8192
 const maxPage = { commits: 1024, bytes: 1024 * 1024 }
 
 /**
- * A small row of the log can refer to gigabytes, for example after the deletion of a range. No response could hold them, and
- * the stream would fail at that row again and again. So a stream gets a gap if it wants more than 256 MiB of one batch.
+ * A small row of the log can refer to gigabytes of large values, for example after the deletion of a range. No response
+ * could hold them, and the stream would fail at that row again and again. So a stream gets a `Gap` if it wants more
+ * than 256 MiB of one batch.
  */
 const maxBatchValueBytes = 256 * 1024 * 1024
 
-/** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
+/**
+ * Whether a key is on one of some channels. `bounds` has the starts and ends of their ranges (`channelParams` in
+ * `columns.ts`). This search is five times as fast as cutting the channel's name out of the key.
+ */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
 /** Like `isOn`, but also true if the key ends with one of these wake keys. */
@@ -60,9 +64,12 @@ const loadMissedValues = (schema: string): string => `
     end if;`
 
 /**
- * Sets `missed_keys` and `missed_versions` to the changes after the version `cached` that the read cache has asked for. Both
- * stay null if there are no changes at all, or if they are forgotten or too many. A batch runs this after it has freed its
- * lock, so another one may have trimmed the log since `head` was read.
+ * Sets `missed_keys` and `missed_versions` to the changes after the version `cached`, on the channels that the read
+ * cache has asked for. Both stay null if there are no changes at all, if there are too many, or if the log no longer
+ * has them.
+ *
+ * A batch runs this after it has freed its lock, so another batch may have trimmed the log since `head` was read. That
+ * is why the statement checks that the log still has the commit after `cached`.
  */
 export const loadMissedKeys = (schema: string): string => `
   if ${isRecent("cached")} then
@@ -203,7 +210,10 @@ begin
 end $$;
 `
 
-/** Finds the oldest batch after which the log has less than `safe_bytes`. That is mostly one of the first rows. */
+/**
+ * Sets `expiring`, the version up to which the log will soon forget its commits. It is that of the oldest batch after
+ * which the log has less than `safe_bytes`. That is usually one of the first rows, so the search is short.
+ */
 const findExpiring = (schema: string): string => `
     if head.total_bytes > safe_bytes then
       select l.version into expiring from ${schema}.log l

@@ -16,13 +16,18 @@ import { readSql } from "./readSql.ts"
 import { durableVersion } from "./receiptsSql.ts"
 import { turnsSql, turnsTableSql } from "./turnsSql.ts"
 
-/** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
+/**
+ * The version of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded.
+ */
 export const schemaFormat = 1
 
 /** Quotes a name for SQL. */
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
-/** Dead rows after which a table is vacuumed. The default, a share of the table, lets a queue fill up with them. */
+/**
+ * Makes PostgreSQL vacuum a table after few dead rows. By default it waits for a large share of the table, and a busy
+ * queue would have to pass all those rows meanwhile.
+ */
 const vacuumOften = "autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000"
 
 const alterColumns = (table: string, columns: ReadonlyArray<string>, change: string): string =>
@@ -41,8 +46,9 @@ const logColumns = [
 ]
 
 /**
- * The keys and values of a batch resemble each other, so a row of the log above 2 kB shrinks to a fraction. It stays in its
- * page while it fits. PostgreSQL's own method is too slow for that, because the batch holds the lock of its store.
+ * Turns on LZ4 compression. The keys and values of a batch resemble each other, so a row of the log above 2 kB shrinks
+ * to a fraction, and then stays in its page if it fits. If the server has no LZ4, the log is not compressed at all.
+ * PostgreSQL's default method is too slow, because the batch holds the lock of its store meanwhile.
  */
 const compressionSql = (schema: string): string => `
 begin
@@ -174,7 +180,7 @@ const functionsSql = (schema: string): string =>
 const createdBy = (sql: string): string =>
   Array.from(sql.matchAll(/^create [a-z ]+ ("[^"]+"\.\w+)/gm), ([, name]) => name).join(", ")
 
-/** Names each object, because the schema may have others, as `public` does. */
+/** Grants the rights for each object by its name, because the schema may also have objects that are not Weft's. */
 const grantsSql = (schema: string, role: string): string => `
 grant usage on schema ${schema} to ${role};
 grant select, insert, update, delete on ${createdBy(tablesSql(schema))} to ${role};

@@ -1,10 +1,11 @@
 /**
  * The part of `commit_batch` (`commitSql.ts`) that keeps the cells of a batch in arrays.
  *
- * A statement that touches a table costs as much as a hundred that don't. So the function loads the cells that the batch
- * names, works on these, and saves them at the end. The index of a key in the arrays is its *slot*. The arrays have no order,
- * and a search of them for each range would make a batch quadratic. So the function saves them early instead, and then asks
- * the table for the range.
+ * A statement that touches a table costs as much as a hundred that don't. So the procedure loads the cells that the
+ * batch names, works on these, and saves them at the end. The index of a key in the arrays is its *slot*.
+ *
+ * The arrays are not sorted, and searching them for each range would make a batch quadratic. So before it reads a
+ * range, the procedure saves its writes so far, and then reads the range from the table.
  */
 import { findCell, replaceCell } from "./cellsSql.ts"
 
@@ -79,7 +80,7 @@ export const findSlot = `
               slot := next_in_bucket[slot];
             end loop;`
 
-/** Sets `slot` to a further one for `new_key`, whose cell is absent. */
+/** Adds a slot for `new_key`, with an absent cell, and sets `slot` to it. */
 export const addSlot = (version = "0"): string => `
               keys := array_append(keys, new_key);
               slot := cardinality(keys);

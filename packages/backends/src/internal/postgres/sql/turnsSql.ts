@@ -3,8 +3,9 @@
  * at once, and a number, the *slot*, tells them apart. A turn is a row that expires, so it needs no session, and any
  * batch can end it.
  *
- * A call that waits holds an advisory lock for each of its keys, and PostgreSQL grants these in the order of the requests. So
- * only the first in each queue looks at the table, again and again, until no row has one of its keys.
+ * A call that waits for a turn first takes an advisory lock for each of its keys. PostgreSQL grants these locks in the
+ * order of the requests, so they form a queue for each key. Only the call that has all its locks polls the table, until
+ * no other client has a turn on one of its keys.
  */
 import { maxTurnWaitMillis, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { declared } from "../commitCodec.ts"
@@ -28,7 +29,7 @@ create unlogged table ${schema}.turns (
 ) with (vacuum_truncate = false);
 `
 
-/** Whether the row `t` is a turn at some time. The upper bound ends turns if the server's clock is set back. */
+/** Whether the turn in the row `t` is valid at `time`. The upper bound ends turns if the server's clock is set back. */
 const isValidAt = (time: string): string =>
   `t.name = namespace and t.until > ${time} and t.until < ${time} + 2 * ${lease}`
 

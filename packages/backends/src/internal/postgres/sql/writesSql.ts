@@ -25,7 +25,10 @@ const request = field("program", "request_at", requestFields)
 const write = field("program", "cursor_at", writeFields)
 const setting = field("settings", "1", settingFields)
 
-/** After more writes than these, a front is dropped instead of being compared with them. */
+/**
+ * A front must be compared with the writes that the batch has made since it was set. If there are more of them than
+ * this, the scan begins at the start of the range instead.
+ */
 const maxWritesAfterFront = 512
 
 export const writeVariables = `
@@ -63,8 +66,9 @@ export const undoWrites = `
         fronts := null;`
 
 /**
- * Sets `front` to a key such that the store has none from `start_key` up to it (`Fronts.ts`). Otherwise each take would pass
- * the cells that the takes before it have removed, and each `add` of a job would ask the table for an idle worker.
+ * Sets `front` to a key such that the store has no key from `start_key` up to it (`Fronts.ts`). Without a front, each
+ * take would have to pass the rows that earlier takes have deleted. A front also shows when the whole range is empty,
+ * so that the table need not be read. That is common: each `add` of a job tries to take an idle worker.
  */
 const findFront = (schema: string): string => `
           front := fronts[${write.key}];

@@ -38,11 +38,11 @@ export class JointAttempt {
   readonly commit: ExternalCommit
   readonly store: StoreInDatabase
   /**
-   * Closed while a stream or a promise has the connection beyond its statement. The time limit of a savepoint must not run
-   * meanwhile.
+   * Closed while a stream of rows, or the promise of a driver's query, still uses the connection. Other statements wait
+   * for it to open before they are sent, so that this wait does not count towards their time limit.
    */
   readonly idle = Latch.makeUnsafe(true)
-  /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */
+  /** A deadlock or a serialization failure that a statement has had, even if the body has caught that error. */
   private conflict: SqlError | undefined = undefined
   /**
    * Set if the connection failed during a statement for savepoints. Nobody knows then which savepoints the server has,
@@ -51,7 +51,7 @@ export class JointAttempt {
   private lost: SqlError | undefined = undefined
   private readonly sender: Sender
   private readonly savepoints = new Savepoints()
-  /** Held from the savepoints that a statement needs to its response. */
+  /** Held for each statement: from sending the savepoints that it needs, until its response. */
   private readonly lock = Semaphore.makeUnsafe(1)
   private hasEnded = false
 
@@ -114,8 +114,8 @@ export class JointAttempt {
       if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
       if (this.lost !== undefined) return Effect.fail(this.lost)
       const attempt = attemptOf(fiber)
-      // A fiber without an attempt of ours runs a function of the user for the engine, such as a Schema while the
-      // engine builds an index. Its statement belongs to no branch.
+      // The engine sometimes runs a function of the user outside this attempt, for example a Schema while it builds an
+      // index. A statement from such a fiber belongs to no branch.
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
       const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.obstacleOf(attempt) : undefined
@@ -139,7 +139,8 @@ export class JointAttempt {
       const batch = statements()
       return batch.length === 0 ? Effect.void : this.store.inTime("a savepoint", this.sender.send(batch))
     })
-    // An error of the server aborts the transaction by itself.
+    // Only a failure of the connection must be remembered. After an error of the server, PostgreSQL itself refuses the
+    // rest of the transaction.
     const remember = (error: SqlError) =>
       Effect.sync(() => {
         if (error.reason._tag === "ConnectionError") this.lost = error

@@ -16,7 +16,10 @@ import { JointAttempt, refusal, type Sender } from "./JointAttempt.ts"
 import type { StoreInDatabase } from "./StoreInDatabase.ts"
 import { transactionControlOf } from "./transactionControl.ts"
 
-/** A connection of `@effect/sql-pg`. `PgClient` reaches into its `connection`, for `queryTextValues`. */
+/**
+ * A connection of `@effect/sql-pg`. `PgClient` also calls `queryTextValues` on its inner `connection`, so that method
+ * must be wrapped, too.
+ */
 export interface DriverConnection extends Required<Connection> {
   readonly connection: {
     readonly queryTextValues: (sql: string, params?: ReadonlyArray<unknown>) => Effect.Effect<unknown, SqlError>
@@ -86,7 +89,8 @@ export class JointConnection implements DriverConnection {
     const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) =>
       Effect.sync(() => attempt.notice(error))
     )
-    // The lock is held until the stream has begun. From then on, the driver keeps the connection for it.
+    // The statement holds the lock of the attempt only until the stream has begun. From then on, the closed latch
+    // `idle` makes other statements wait until the stream has ended.
     const pull = Effect.andThen(
       Effect.acquireRelease(attempt.idle.close, () => attempt.idle.open),
       Stream.toPull(rows)
@@ -102,8 +106,9 @@ export class JointConnection implements DriverConnection {
   }
 
   /**
-   * Runs a statement of the body, unless it would end the transaction. The savepoint statements of a nested
-   * `sql.withTransaction` go to `nest` instead, and return `noRows`. Only the methods that send these pass it.
+   * Runs a statement of the body, but refuses one that would end the transaction. The savepoint statements of a nested
+   * `sql.withTransaction` are not sent: `nest` handles them, and their result is `noRows`. Only the methods through
+   * which Effect sends such statements pass `noRows`.
    */
   private run<A>(
     texts: ReadonlyArray<string>,
@@ -132,7 +137,8 @@ export class JointConnection implements DriverConnection {
         beginSavepoint(attempt, (other) => this.depthOf(other) >= depth)
         return Effect.void
       }
-      // A rollback is followed by a release, which then finds nothing open.
+      // Effect sends a release after each rollback, too. The branch has ended by then, so that second call does
+      // nothing.
       endSavepoint(this.attempt.commit, fiber, control === "RELEASE SAVEPOINT")
       return Effect.void
     })

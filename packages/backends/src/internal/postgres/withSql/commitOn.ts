@@ -31,7 +31,7 @@ interface Options {
   readonly inTime: InTime
 }
 
-/** The last known result of `databaseIdSql` on each pool of stores. */
+/** For each pool of connections, the last known id of its database and server (`databaseIdSql`). */
 const databaseIds = new WeakMap<Server, string>()
 
 export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
@@ -47,13 +47,17 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
       onFailure: (error) => explain(options, error, request, databaseId)
     })
   })
+  // A transaction with only SQL writes nothing to the store. If the response to its `COMMIT` is lost, the store asks
+  // PostgreSQL for the outcome, by PostgreSQL's own id of that transaction (`sqlIds.ts`). This fetches that id.
   const sqlIdOn: StoreInDatabase["sqlIdOn"] = Effect.fnUntraced(function* (ask) {
     const { client, database, sequence } = yield* inTime("COMMIT", ask(sqlIdSql))
-    // Another server would tell the outcome of another transaction.
+    // The store will ask on its own connections, so the user's connection must lead to the same database and server. On
+    // another server, the same id would mean another transaction.
     if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
       return yield* otherDatabase(options.label)
-    // A commit with only SQL goes through even if the store has moved. So the engine may already be in the epoch of
-    // another place.
+    // `minEpoch` tells which place to ask for the outcome after a move. It is the epoch of this place, and not that of
+    // the engine. A commit with only SQL succeeds even if the store has moved away, so the engine may already be in the
+    // epoch of the new place.
     const minEpoch = epochOf(store.cache.version())
     return sequence === null ? undefined : { client, sequence: Number(sequence), minEpoch }
   })
@@ -84,8 +88,8 @@ const explain = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Reply, SqlError | StoreError> {
   const { label, limits, store } = options
   const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
-  // The reply `TooOld` makes the engine run the transaction again. The read before it opens the store, if that is
-  // needed.
+  // Makes up the reply `TooOld`, which makes the engine run the transaction again. The empty read gets the current
+  // version for that reply. It also opens the store again if that is needed, as after a restore.
   const tooOld = Effect.map(
     store.read({ keys: [], ranges: [] }, { since: -1, channels: [] }),
     ({ version }): Reply => ({
@@ -99,18 +103,20 @@ const explain = Effect.fnUntraced(function* (
     const taken = { taken_requests: null, taken_writes: null, taken_values: null }
     const row = { ...rest, ...taken, sums: null, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
     const reply = decodeReplies(row, [request], [undefined], limits)[0]!
-    // `Committed` is about an earlier request with this id. This transaction was aborted, and needs a new one.
+    // `Committed` can only mean that an earlier request had the same id, because this SQL transaction was rolled back.
+    // So the transaction must run again, with a new id.
     if (reply._tag === "TooOld" || reply._tag === "Committed") return yield* tooOld
-    // The reply may tell of commits that are not durable yet. They could still be lost, and the next attempt would not
-    // see them. So this waits for them.
+    // The reply may rest on commits that are not durable yet. The next attempt would not see them, and they could still
+    // be lost. So this waits until they are durable.
     return (yield* store.awaitDurable(row.store_version)) ? reply : yield* tooOld
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()
-  // The store can't be opened now. The read waits for that to pass, or fails with the reason.
+  // These states mean that the store must be opened first, or can't be opened right now. The read in `tooOld` waits
+  // until it is open, or fails with the reason.
   if (Object.values<unknown>(sqlStates).includes(code)) return yield* tooOld
-  // The server has restarted since the store last asked.
+  // The id of the database changes when the server restarts. If it has changed, the remembered id was just outdated.
   if (code === withSqlStates.otherDatabase && (yield* askDatabaseId(options)) !== databaseId) return yield* tooOld
-  // PostgreSQL has no code or field that says which schema is missing.
+  // The error names a missing schema only in its message. PostgreSQL has no code or field for that.
   const namesStore = message?.includes(store.schema.slice(1, -1)) === true
   if (code === withSqlStates.otherDatabase || (namesStore && (code === "3F000" || code === "42883")))
     return yield* otherDatabase(label)

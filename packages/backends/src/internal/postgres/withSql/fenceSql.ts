@@ -2,9 +2,9 @@
  * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`). The *fence* is the cell that says
  * so, and the *mover* is the process that moves the store.
  *
- * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts. So it
- * looks only if the column `stores.has_fence` is set. A transaction that was open before may not see that, so the mover waits
- * for its end.
+ * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts.
+ * So it looks only if the column `stores.has_fence` is set. A transaction that was already open when the column was set
+ * may not see it. So the mover waits until all such transactions have ended.
  */
 import * as Effect from "effect/Effect"
 import type { ExternalTransactions } from "@weft/domain/Backend"
@@ -36,7 +36,10 @@ $$;
 revoke all on function ${schema}.shares_transactions from public;
 `
 
-/** Each open transaction holds a lock on its own id. Autovacuum has no user. Every role may read these columns. */
+/**
+ * Lists the open transactions of this database. Each holds a lock on its own virtual id. The test of `usesysid` leaves
+ * out autovacuum, which has no user. The query uses only columns that every role may read.
+ */
 const openSql = `select l.virtualxid as id, 'the process ' || l.pid as name from pg_locks l join pg_stat_activity a using (pid)
 where l.virtualxid = l.virtualtransaction and a.datname = current_database() and a.usesysid is not null and pid <> pg_backend_pid()`
 
@@ -83,7 +86,8 @@ export const makeFence = (options: {
   })
   return {
     isInUse: ask("shares_transactions"),
-    // In this order, because an open transaction may end as a prepared one.
+    // Waits for the open transactions first, and then for the prepared ones (`PREPARE TRANSACTION`), because an open
+    // transaction may turn into a prepared one.
     awaitOpen: Effect.flatMap(ask("note_fence"), (hasFence) =>
       hasFence ? Effect.andThen(outwait(openSql), outwait(preparedSql)) : Effect.void
     )

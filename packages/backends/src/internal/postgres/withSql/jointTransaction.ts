@@ -38,15 +38,16 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nesting) => {
       const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
       const external = {
-        // `Savepoints` orders concurrent branches. If they also shared Effect's semaphore for nested transactions, each
-        // could wait for the other. So each branch gets its own.
+        // Effect lets nested SQL transactions run one at a time, by a semaphore in the context. `Savepoints.ts` orders
+        // concurrent branches, too. With both, two branches could each wait for the other. So each branch gets a
+        // semaphore of its own.
         contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
           withOwnAfterCommit(client, withOwnNesting(context), branch),
         contextAfterCommit: outside,
         isAfterCommit: (context: Context.Context<never>) =>
           !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
       }
-      // The engine would see a promise only after the commit.
+      // Refuses a body that returns a promise right here. The engine's own check would come only after the commit.
       const inside = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
       const attempt = (commit: ExternalCommit) =>
         Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(inside, commit, client, store))
@@ -66,7 +67,8 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
     acquireConnection: (restore) =>
       Effect.flatMap(Effect.scope, (parent) => {
         const scope = Scope.forkUnsafe(parent)
-        // A pool that closes would wait for this connection. The driver closes one that is released in a transaction.
+        // If the engine gives up on this attempt, the connection is released, or else a pool that closes would wait for
+        // it. The driver closes a connection that is released within a transaction.
         commit.onAbandon = Scope.close(scope, Exit.void)
         // The cast is right, because `jointTransaction` has checked that the client is of `@effect/sql-pg`.
         return Effect.map(

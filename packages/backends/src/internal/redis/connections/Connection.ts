@@ -43,8 +43,9 @@ export const connect = async (topology: Topology, keys: ReadonlyArray<string>, d
     mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster),
     storedState(route, keys[0]!)
   ])
-  // The second byte of the state says how many hashes have the cells. That count wins over the default, because the
-  // keys of a store may have been copied into a cluster, or out of one.
+  // The second byte of the stored state says over how many Redis hashes the cells are spread. By default that is one,
+  // or `clusterHashes` in a cluster. The stored number wins, because the keys of a store may have been copied into a
+  // cluster, or out of one.
   const stored = [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
   const hashes = stored ?? (topology.isCluster ? clusterHashes : 1)
   const used = keys.slice(0, keysBeforeHashes + hashes)
@@ -59,7 +60,10 @@ export const connect = async (topology: Topology, keys: ReadonlyArray<string>, d
   })
 }
 
-/** Returns the state of a store, or `null` if there is no store. If it is unusable, the first script says why. */
+/**
+ * Returns the stored state of a store, or `null` if there is no store. Errors that last are ignored here, because the
+ * first script reports them with a better message.
+ */
 const storedState = (route: Route, meta: string): Promise<unknown> =>
   route.send(["HGET", meta, ""], true).catch((error: unknown) => {
     if (isTransient(failureOf(error))) throw error
@@ -134,8 +138,9 @@ export class Connection {
   }
 
   /**
-   * Like `readStream`, but waits for an entry, up to `maxBlockMillis`. It needs a connection for itself, because a
-   * blocked connection delays all its calls. Without one, it returns nothing after that time.
+   * Like `readStream`, but waits up to `maxBlockMillis` for an entry. That needs a connection of its own, because a
+   * blocked connection delays all its calls. If none is free, it reads once, and sleeps for that time if it finds
+   * nothing.
    */
   async awaitEntries(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
     const command = ["XREAD", "COUNT", String(count), "BLOCK", String(maxBlockMillis), "STREAMS", this.changes, after]
@@ -148,7 +153,7 @@ export class Connection {
         return found === null ? [] : entries(found[0]![1])
       }
     } catch (error) {
-      // Only the route follows a slot that moves, and learns of a new primary.
+      // In a cluster, the slot may have moved. The blocking connection can't follow it, but `readStream` below can.
       if (!this.isCluster || textOf(error).startsWith("NOPERM")) throw error
     }
     const found = await this.readStream(after, count)
@@ -178,8 +183,9 @@ export class Connection {
 
   private evaluate(args: Command): Promise<Buffer> {
     const { route } = this.options
-    // A former primary may keep a subscription, and push nothing. So each script ends the subscriptions at other
-    // primaries. That is soon enough, because a store that waits runs a script every few seconds.
+    // A former primary may keep a subscription open, and push nothing on it. So before each script, this ends the
+    // subscriptions that are not at the present primary. That is soon enough, because a store that waits for changes
+    // runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
     // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>
@@ -192,7 +198,7 @@ export class Connection {
 
   /** Subscribes to that channel. */
   async subscribe(...[name, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
-    // Any command with a key finds the primary of a slot that has moved.
+    // The result is not needed. If the slot has moved, any command with a key makes the route find the new primary.
     if (this.isCluster) await this.send(["EXISTS", this.changes], false)
     const channel = this.channelOf(name)
     const primary = this.options.route.primary()

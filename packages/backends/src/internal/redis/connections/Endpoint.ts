@@ -44,7 +44,10 @@ export class Endpoint {
   }
 }
 
-/** Connects a client. The client ignores `destroy` while TCP connects, so it is destroyed again after that. */
+/**
+ * Connects a client, and returns a function that closes it. The client ignores `destroy` while TCP is connecting. So if
+ * it was closed during that time, it is destroyed again once it has connected.
+ */
 const connect = (client: NodeClient): { readonly ready: Promise<unknown>; readonly close: () => void } => {
   const { promise: ready, reject, resolve } = Promise.withResolvers<unknown>()
   client.on("connect", () => {
@@ -66,7 +69,8 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
   onSuspect?.()
   const client = create()
   const { close, ready } = connect(client)
-  // `CLIENT PAUSE WRITE` holds back scripts, but no ping.
+  // The probe runs a script where it can. `CLIENT PAUSE WRITE` holds back scripts, but lets a ping through, so a ping
+  // would make a paused server look ready.
   const command = kind === "sentinel" ? ["PING"] : ["EVAL", "return 0", "0"]
   const send = (padding: Buffer | string) =>
     ready
@@ -78,8 +82,8 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
 }
 
 /**
- * With so many calls in flight, the server has work. The further calls of this iteration of the event loop then share
- * one system call.
+ * While fewer calls than this are in flight, a call is written to the socket at once. With more, the server has enough
+ * work. Further calls then wait for the end of this iteration of the event loop, and share one system call.
  */
 const maxCallsAtOnce = 2
 

@@ -19,7 +19,10 @@ const checkMillis = 5000
 /** Time between two checks while the server rewrites its file, in milliseconds. */
 const checkWhileRewritingMillis = 200
 
-/** Time between two requests for a rewrite, in milliseconds. One that fails may have filled the disk for a while. */
+/**
+ * Least time between two requests for a rewrite, in milliseconds. It is long, because a rewrite that fails may fill the
+ * disk for a while each time.
+ */
 const rewriteMillis = 60_000
 
 /** The relevant settings of the server. `undefined`: the server does not report it. */
@@ -85,7 +88,8 @@ export class Health {
       this.checkServer()
     ])
     const warnings: Array<string> = []
-    // Each supported version has `maxmemory-clients`, so without it `CONFIG` is forbidden.
+    // Every supported version of Redis has the setting `maxmemory-clients`. If it can't be read, the user is not
+    // allowed to run `CONFIG`.
     if (!this.hasSafeSettings && clientsLimit === undefined)
       warnings.push(
         "Weft can't check whether a crash or a failover of the server can lose acknowledged commits. Give its user +config|get +bgrewriteaof, or make sure of appendonly yes and appendfsync always yourself."
@@ -139,7 +143,7 @@ export class Health {
       ])
       const serverId = infoField(replication, "master_replid")?.slice(0, nameDigits)
       if (serverId !== this.serverId) [this.serverId, this.nextRewriteMillis] = [serverId, 0]
-      // With the second setting, nothing is synced while the server saves a snapshot.
+      // With `no-appendfsync-on-rewrite yes`, the server syncs nothing while it saves a snapshot.
       const isSynced = fsync === "always" && skipsSyncs === "no"
       const replicas = infoField(replication, "connected_slaves")
       const isRewriting = /aof_rewrite_(in_progress|scheduled):1/.test(info)
@@ -150,8 +154,8 @@ export class Health {
       // A replica may take over without the latest commits, whatever this server has on its disk.
       this.hasSafeSettings = isSynced && isWritten && replicas === "0"
       this.isDurable = this.hasSafeSettings && hasRewritten && !isRewriting
-      // The rewrite is also needed with `appendfsync everysec`: a torn commit could come back by half at the next
-      // start.
+      // A rewrite is requested even if the settings are not safe, as with `appendfsync everysec`. Without it, half of a
+      // commit at the torn end of the file could come back at the next start.
       if (isWritten && (isRewriting || !hasRewritten)) {
         if (this.hasSafeSettings) again = checkWhileRewritingMillis
         if (!isRewriting && performance.now() >= this.nextRewriteMillis) {

@@ -65,9 +65,10 @@ export class Link implements Client {
   reconnect(): void {
     const { current } = this
     if (current?.client.isReady !== true) return
-    // Pushes are in order only within one connection. A reader of changes with channels on two would skip commits. So a
-    // connection with subscriptions ends at once.
+    // A connection with subscriptions ends at once. Pushes arrive in order only within one connection, so a reader of
+    // changes that had channels on both the old and the new connection could skip commits.
     if (this.subscriptions.has(current)) return this.drop()
+    // Responses come in order, so all earlier calls are answered when this ping is.
     this.ask(["PING"]).then(current.close, current.close)
     this.current = undefined
   }
@@ -75,7 +76,8 @@ export class Link implements Client {
   /** Ends the connection at once. Calls that were sent on it fail. */
   drop(): void {
     const { current } = this
-    // A stream that loses its subscription opens the next connection at once, which must stay the current one.
+    // Clear `current` before closing it. A stream that loses its subscription opens the next connection during `close`,
+    // and that one must not be overwritten.
     this.current = undefined
     current?.close()
   }

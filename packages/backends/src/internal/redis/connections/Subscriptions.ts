@@ -51,13 +51,14 @@ export class Subscriptions {
       this.channels.delete(name)
       const { client } = this
       if (!client.isReady) return
-      // The user may lack the right to unsubscribe. The other stores subscribe again on a new connection.
+      // If unsubscribing fails, for example because the user lacks that right, the connection is closed instead. The
+      // other stores then subscribe again on a new one.
       client[this.isSharded ? "sUnsubscribe" : "unsubscribe"](name, channel.deliver, true).catch(() => {
         if (client.isOpen) client.destroy()
       })
     }
     const remove = () => {
-      // The client sends nothing for a channel whose subscription is still in flight.
+      // Waits for the confirmation first. The client does not send an unsubscribe while the subscription is in flight.
       if (channel.listeners.delete(listener)) channel.confirmed.then(unsubscribe, () => {})
     }
     return { confirmed: channel.confirmed, remove }
@@ -70,7 +71,8 @@ export class Subscriptions {
         try {
           listener.onMessage(value)
         } catch {
-          // An unreadable message would make the client drop those of other stores, too.
+          // If this exception reached the client, it would also drop the messages of other stores. So the listener gets
+          // an empty buffer instead, which tells it that it has missed a message.
           listener.onMessage(Buffer.alloc(0))
         }
       }

@@ -1,10 +1,12 @@
 /**
- * Uses the socket and the queue of commands of a client of `@redis/client`, to which the package has no public way.
- * They only save time and show progress, so a store also works with a version that lacks them.
+ * Uses the socket and the queue of commands of a client of `@redis/client`, although the package does not expose them.
+ * They are used only to save time, and to see the progress of a large response. So a store also works with a version of
+ * the package that lacks them.
  *
- * The client's `sendCommand` writes only in the next iteration of the event loop. A lone call would wait for nothing,
- * and the server could not work on one batch while this process prepares the next. The client also encodes the keys of
- * a store anew for each call, and writes each call in three parts. That alone costs about 15,000 instructions.
+ * The client's own `sendCommand` is slow in two ways. It writes only in the next iteration of the event loop, so a lone
+ * call waits needlessly, and the server can't work on one batch while this process prepares the next. And it encodes
+ * the keys of the store anew for each call, and writes each call in three parts. That alone costs about 15,000 machine
+ * instructions.
  */
 import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import type { EventEmitter } from "node:events"
@@ -13,7 +15,10 @@ import { writeLatin1 } from "../../shared/bytes.ts"
 
 export type Args = ReadonlyArray<string | Buffer>
 
-/** The arguments with which many commands begin, and their encoding up to the length of one more argument. */
+/**
+ * The arguments with which many commands begin, such as `EVALSHA`, the hash and the keys. `bytes` is their encoding, up
+ * to the place where the length of one last argument follows.
+ */
 export interface Head {
   readonly args: Args
   readonly bytes: Uint8Array
@@ -53,10 +58,10 @@ export const socketOf = (client: object & Internals): Socket | undefined => {
   return socket
 }
 
-/** Node announces each new connection here. The package does not show its own. */
+/** The diagnostics channel on which Node announces each new socket. It is the only way to get the client's. */
 const newSockets = "net.client.socket"
 
-/** Connects a client, and spares its connection a timer and a tick for each response. */
+/** Connects a client, and tunes its socket, so that a response costs neither a timer nor an extra tick. */
 export const connectLightly = (client: { connect(): Promise<unknown> }): Promise<unknown> => {
   let socket: Net.Socket | undefined
   const onSocket = (message: unknown) => void ({ socket } = message as { socket: Net.Socket })
@@ -66,7 +71,8 @@ export const connectLightly = (client: { connect(): Promise<unknown> }): Promise
   return connected.then(() => {
     // The client leaves the timer of `connectTimeout` running, and Node renews it at each read and write.
     socket?.setTimeout(0)
-    // Unless a listener asks for more data, Node does so in a tick, and the response waits for that.
+    // After each chunk, Node schedules a tick to ask for more data, and the response would wait for that tick. Asking
+    // for more here, by `read(0)`, makes the tick unnecessary.
     socket?.on("data", () => socket?.read(0))
   })
 }
@@ -94,13 +100,15 @@ export type SendAtOnce = (command: Prepared, options?: object) => Promise<unknow
 export const sendingAtOnce = (client: object & Internals, socket: Socket | undefined): SendAtOnce => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
-  // A queue with a limit could refuse a command that is on its way already.
+  // `sendAtOnce` writes first, and queues afterwards. A queue with a limit could refuse a command that was already
+  // sent, so such a client is not used this way.
   if (!isKnown || socket?.write === undefined || client.options?.commandsQueueMaxLength) return () => undefined
   return ({ head, last }, options) => {
     // Responses are matched by their order, so no command may pass one that waits.
     if (queue.isWaitingToWrite()) return undefined
     socket.write([[encode(head.bytes, last)]])
-    // While the server works, an empty command takes the place of this one in the queue.
+    // The client matches responses with the commands in its queue. So an empty command is queued in place of this one,
+    // and is marked as written without being sent. It then gets the response.
     const response = queue.addCommand([], options)
     queue.commandsToWrite().next()
     return response

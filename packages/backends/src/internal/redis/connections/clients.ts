@@ -19,14 +19,15 @@ export interface Options {
 
 const settingsOf = (socket: object | undefined) => ({
   RESP: 2 as const,
-  // Without an AbortSignal for each call, which costs a third of a commit's CPU time.
+  // Turns the client's time limit off. It needs an AbortSignal for each call, which costs a third of a commit's CPU
+  // time.
   commandOptions: { timeout: 0 },
   pingInterval: undefined,
   clientSideCache: undefined,
   // A call fails at once while there is no connection. In the client's queue it would wait, and count as sent.
   disableOfflineQueue: true,
   maintNotifications: "disabled" as const,
-  // Only `connectTimeout` can end an attempt of TCP to connect.
+  // `connectTimeout` is needed, because nothing else can end an attempt to connect while TCP is at it.
   socket: { connectTimeout: timeoutsOf().failoverMillis, ...socket, socketTimeout: undefined, reconnectStrategy: false }
 })
 
@@ -43,7 +44,10 @@ const nodeSettings = (url: string, options: Options) => ({
   url
 })
 
-/** `createClient` would first build a class of 400 commands, which takes tens of milliseconds. A store calls none. */
+/**
+ * Creates a client without methods for the single commands. `createClient` would first build a class with 400 of them,
+ * which takes tens of milliseconds, and a store uses none.
+ */
 const bareClient = (redis: typeof Redis, settings: object): NodeClient =>
   new redis.RedisClient(settings).on("error", ignore)
 

@@ -40,8 +40,9 @@ export const aclName = (call: string): string =>
     .toLowerCase()
 
 /**
- * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. A
- * pattern gives the right to read or to write a key, so HGET and HSET are enough for all keys but the first.
+ * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make.
+ * Each command is tested on the first key. The other keys are tested only with HGET and HSET. That is enough, because
+ * an ACL gives the right to read or to write a key, whatever the command.
  */
 const checkScript = `
 local denied, keys = {}, cjson.decode(ARGV[2])

@@ -1,8 +1,8 @@
 /**
  * Encodes a batch of commit requests for the Lua script that commits them in Redis, and decodes the replies.
  *
- * A request may depend on an earlier one of its batch. Whether a key exists after that one is decided here, not in the
- * script.
+ * A request may have read a key that an earlier request of its batch writes. The script then needs to know whether that
+ * key exists after the earlier request. This file works that out (`existsAfter`), and sends the result.
  *
  * `luaCommit.ts` is that script, and describes the payload and the replies. `scriptLayout.ts` has the codes that both
  * sides share.

@@ -3,14 +3,17 @@
  * script that reads them from the log.
  *
  * Each channel of the store (`core/keys/Channels.ts`) has a channel in Redis for each level of detail that a subscriber
- * may want: keys, also old cells, or also new ones (`details` in `ChangeReader.ts`). Their names are CHANNEL, a colon,
- * the number of the detail, and a hash. CHANNEL itself has no commits, only the version now and then. Every subscriber
- * needs that channel, so one question tells whether there is any. PUBLISH is the command that publishes.
+ * may want: only the keys, also the old cells, or also the new ones (`details` in `ChangeReader.ts`). The name of such
+ * a channel is the Lua variable CHANNEL, a colon, the number of the detail, and a hash.
+ *
+ * The channel CHANNEL itself carries no commits, only the version now and then. Every subscriber also subscribes to it,
+ * so the script can find out with one command whether there is any subscriber at all. The Lua variable PUBLISH has the
+ * name of the command that publishes.
  *
  * A message has two parts. The first is { history, unpublished, version, expiring, later }:
- * - `unpublished`: the last version that a user without the right to publish has committed
+ * - `unpublished`: the last version that could not be published, because its writer lacked the right
  * - `version`: that of the last commit of the batch
- * - `expiring`: as in `Progress`
+ * - `expiring`: the version up to which the log will soon forget its commits
  * - `later`: the ends of the names of the channels on which this batch is published next. So a subscriber of several
  *   knows when it has all parts of a commit.
  *

@@ -3,7 +3,8 @@
  *
  * The record of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
  * number of the last use, and then a *mark* for each sequence from the sequence watermark on: a number that encodes the
- * outcome of that request. All are float64.
+ * outcome of that request. All are float64. The store numbers the outcomes of all clients through, and the *last use*
+ * of a client is the number of its latest outcome.
  *
  * During a batch, a client is a list:
  * - `stored`, `base`: its record, and the sequence of the first mark there
@@ -19,7 +20,10 @@ import { client, meta, room } from "./scriptLayout.ts"
 const headerBytes = 24
 const markBytes = 8
 
-/** The marks of a sequence without an outcome. An outcome at version v has the mark v + 1, negated if rejected. */
+/**
+ * The two marks for a sequence without an outcome. If a request was committed at version v, its mark is v + 1. If it
+ * was rejected at that version, its mark is -(v + 1).
+ */
 export const marks = { unused: 0, maybeForgotten: -0.5 } as const
 
 /** Sets `c` to the client `name`, and `mark` to the mark of its `sequence`, if it has one. */
@@ -66,8 +70,9 @@ ${client.lastUse} = ${meta.uses}
 /**
  * Adds the new record of each client to the list `metaWrites`.
  *
- * The score of a client in RECENCY is one of its uses, usually the first. So a commit of a known client does not write
- * there. `forgetClientsLua` corrects a score when it needs it.
+ * The sorted set RECENCY orders the clients by their use. To save a write in each commit, a client gets its score there
+ * only when it is new, so the score may be older than its last use. `forgetClientsLua` corrects a score before it
+ * relies on it.
  */
 export const packClientsLua = String.raw`
 for name, c in pairs(clients) do

@@ -8,9 +8,9 @@
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
  * - `turnClient`, `endedSlots`: the client whose requests obey turns, or `false`, and a bit for each of its turns that ends
  *
- * Response: status, time, server, history, version, kept, version watermark, replies, the two versions between which
- * the client's read cache has missed commits, and the values that it wants. The keys of these commits follow, and those of this
- * batch.
+ * The response has the status, the time, the server, the history, the version, `kept`, the version watermark, and the
+ * replies. The rest is for the client's read cache: the two versions between which it has missed commits, the values
+ * that it has asked for, the keys of those commits, and the keys of this batch.
  *
  * The reply to a request is one of these:
  * - a version: committed
@@ -25,7 +25,8 @@
  * The script first applies the whole batch to local tables, and writes only at the end. So an error during the checks
  * changes nothing. Strings are compared byte by byte, because Lua's own `<` depends on the server's locale.
  *
- * The steps of a request are parts of one loop. As functions, they would be created anew in each call.
+ * The steps of a request are pieces of text in one loop, and not Lua functions. Redis would create each function anew
+ * in each call, which takes time.
  *
  * A *history* is the random name of an epoch, and the log has the commits after the version `kept`. A *seal* is a
  * request that only fixes the outcome of its id as rejected. `bodyLua` at the end joins the parts.
@@ -338,11 +339,14 @@ interface CommitSettings {
   readonly isCluster: boolean
 }
 
-/** The scripts of this process, by their first lines. Its stores usually share one. */
+/**
+ * The commit scripts of this process, by the first lines, which have the settings. Stores with the same settings share
+ * one script.
+ */
 const scripts = new Map<string, Script>()
 
 export const commitScript = ({ database, isCluster, limits, recentBytes }: CommitSettings): Script => {
-  // In a cluster, PUBLISH would send each message to all nodes.
+  // A cluster gets `SPUBLISH`, because `PUBLISH` would send each message to all its nodes.
   const head = `local WINDOW, MAX_CLIENTS, MAX_DELETED = ${limits.outcomesPerClient}, ${limits.clients}, ${limits.deleteRangeKeys}
 local KEY_BYTES, RECENT_COMMITS, RECENT_BYTES = ${limits.keyBytes}, ${limits.recentCommits}, ${Math.min(recentBytes, Number.MAX_SAFE_INTEGER)}
 local CHANNEL = KEYS[2]${database === 0 ? "" : ` .. '${channelEnd(database)}'`}

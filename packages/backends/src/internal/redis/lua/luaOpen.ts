@@ -21,8 +21,9 @@
  * A call is `late` if it arrives after its deadline, or at another server than the client knows. The server may have been
  * replaced in both cases. A replica fails the call, because it may be behind.
  *
- * Version numbers belong to an epoch, and a *history* is the random name of one epoch. Only a call that opens the store begins
- * one: if `master_replid` is new, which means that acknowledged commits may be lost, or if its client asks for that.
+ * Version numbers belong to an epoch, and a *history* is the random name of one epoch. Only a call that opens the store
+ * begins a new history. It does so if its client asks for that, or if the server has a new `master_replid`, which means
+ * that acknowledged commits may be lost.
  *
  * In a small call, creating tables, functions and strings takes as long as the commands do. So the scripts keep
  * values in locals, and create a function only in a call that needs it.
@@ -169,7 +170,10 @@ export const priorityChannel = `'${luaBytes(shared.priority)}'`
 /** Most bytes of keys that a response brings for the read cache of its client. */
 const maxMissedBytes = 256 * 1024
 
-/** Sets `missedValues` to the present cells of the keys on VALUED that some entries of TOUCHED have: key, cell, and so on. */
+/**
+ * Sets `missedValues` to a flat list of keys and their present cells. It has the keys that occur in `entries`, which
+ * are entries of the stream TOUCHED, and that are on one of the channels in VALUED.
+ */
 const missedValuesLua = (entries: string): string => String.raw`
 local changed, isListed = {}, {}
 for j = #${entries}, 1, -1 do
@@ -195,8 +199,9 @@ for j = 1, #changed do
 end`
 
 /**
- * Sets `missed` to what the client's read cache needs of the commits up to the version `last`: entries of TOUCHED after
- * `missedFrom`. That is `last` itself if they are forgotten or too many. Sets `missedValues`, or leaves it `false`. Needs the
+ * Sets `missed` to the changed keys that the client's read cache has missed, as entries of the stream TOUCHED. They
+ * cover the commits after `missedFrom`, up to the version `last`. If the log has forgotten these commits, or there are
+ * too many, `missed` is empty and `missedFrom` is `last`. Also sets `missedValues`, or leaves it `false`. Needs the
  * local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`

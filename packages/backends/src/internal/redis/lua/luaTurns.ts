@@ -3,15 +3,16 @@
  * queue is one field of the hash `meta`: a list of *tickets* in MessagePack, one for each turn that is held or awaited.
  * A client may have several at once, and a number, the *slot*, tells them apart.
  *
- * The script that frees some keys also answers the read of the next client, and publishes that response. So a client waits
- * without a connection of its own, and its turn needs no further call. A client that no longer listens is left out.
+ * A client asks for a turn together with a read, and its ticket keeps that read. The script that ends one turn also
+ * runs the read of the next client, and publishes the response. So a client waits without a connection of its own, and
+ * needs no further call when its turn begins. A client that no longer listens to its channel loses its ticket.
  */
 import { maxTurnWaitMillis, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { argumentsLua, openLua, packedMeta } from "./luaOpen.ts"
 import { readLua } from "./luaRead.ts"
 import { argument, meta, nextList, status, ticket } from "./scriptLayout.ts"
 
-/** The name of the field. No client has so long a name. */
+/** The field of `meta` that has the queue. The other fields are the names of clients, and none of them is so long. */
 const queueField = String.raw`string.rep('\255', 256)`
 
 /** A response with more bytes is not published, because Redis would close the connection of a slow subscriber. */
@@ -40,7 +41,7 @@ for j = #tickets, 1, -1 do
 end
 `
 
-/** Answers the read of the ticket `t`, as its own call would have. Sets `isHeard`. */
+/** Runs the read of the ticket `t`, and publishes the response. Sets `isHeard` to whether its client is listening. */
 const answerLua = String.raw`
 ${argumentsLua(ticket.argument)}
 local version, kept = ${meta.version}, ${meta.kept}
@@ -90,8 +91,8 @@ end
 
 /**
  * For the commit script, after it has written the batch: ends the turns of `endedSlots`, and begins the next ones. It
- * runs only if the batch has recorded an outcome. Otherwise its write would be the first of the script, which a full
- * server refuses.
+ * runs only if the batch has recorded an outcome, and so has written something already. A server that is out of memory
+ * refuses only the first write of a script, and saving the queue must not be that write.
  */
 export const endTurnLua = String.raw`
 if tickets and ${meta.uses} > usesBefore then

@@ -62,8 +62,8 @@ ${callInParts("ZREM", "ORDER", "removed")}
 `
 
 /**
- * The log is forgotten in so many segments of equal size. The commits of the oldest two are `expiring`: streams are
- * told that they will soon be forgotten.
+ * The log is divided into so many segments of equal size, and is forgotten one segment at a time. The commits of the
+ * oldest two segments are `expiring`: streams are told that they will soon be forgotten.
  */
 const logSegments = 8
 
@@ -71,9 +71,12 @@ const logSegments = 8
 const segmentsField = String.raw`string.rep('\254', 256)`
 
 /**
- * Adds the batch to both streams. The store keeps the commits after the version `kept`. `bytes` counts those of the newest
- * segment. `segmentsField` has the versions at which the others end, the newest first. A large batch fills
- * several segments, but pushes out only commits that were expiring before it.
+ * Appends the batch to the log, which consists of two Redis streams: CHANGES has the cells, and TOUCHED only the keys.
+ * The store keeps the commits after the version `kept`.
+ *
+ * `bytes` is the size of the newest segment. The field `segmentsField` has the versions at which the other segments
+ * end, the newest first. A large batch fills several segments at once. Even so, only commits that were already expiring
+ * before that batch are forgotten.
  */
 const logLua = String.raw`
 ${meta.bytes} = ${meta.bytes} + #entry

@@ -116,12 +116,16 @@ export const changeElements = 3
 /** Most values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
 
-/** Most elements of a list that are values of the argument itself. Lua takes fewer than 8,000, and a call has three long lists. */
+/**
+ * The most elements of a list that are sent inline (see `beginList`). Lua can unpack fewer than 8,000 values at once,
+ * and a call has up to three long lists.
+ */
 export const maxInlineElements = 2000
 
 /**
- * Begins a list in the argument of a script. Its elements follow. Redis decodes an array into a table that it has to grow
- * again and again, so only a long list is an array.
+ * Begins a list in the argument of a script. The caller then writes its elements. A short list is sent *inline*: its
+ * length, and then its elements as separate values. Only a long list is a MessagePack array, because Redis decodes an
+ * array slowly, into a table that it has to grow again and again.
  */
 export const beginList = (to: Writer, length: number): void => {
   to.number(length)

@@ -4,8 +4,8 @@
  * A replaced primary takes writes until a Sentinel reaches it, and then loses them. It cannot tell. So a store uses a
  * primary only while it has recent evidence that nobody has replaced it:
  *
- * - Half of the Sentinels in the address have answered, and none names a later primary or is choosing one. A failover
- *   needs a majority, so one of them has taken part.
+ * - At least half of the Sentinels in the address have answered, and none of them names a later primary or is choosing
+ *   one. A failover needs a majority of the Sentinels, so one of those that answered would know of it.
  * - Or, if too few answer, all replicas are still connected to the primary. Then none was promoted.
  *
  * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it hears of another.
@@ -30,7 +30,10 @@ export interface Options extends Watchdog.Options {
 /** Events after which a Sentinel is asked at once. */
 const channels = ["+try-failover", "+promoted-slave", "+switch-master"]
 
-/** Evidence counts for the Sentinels' `down-after-milliseconds`, within these bounds, in milliseconds. */
+/**
+ * Evidence is valid for as long as the Sentinels' setting `down-after-milliseconds`, but within these bounds, in
+ * milliseconds.
+ */
 const minTrustMillis = 1000
 const maxTrustMillis = 3000
 
@@ -64,7 +67,7 @@ export class Sentinels {
   private readonly sentinels: ReadonlyArray<Sentinel>
   /** Leads to the present primary. */
   private readonly endpoint: Endpoint
-  /** The links to the primary. The first one asks it for its replicas. */
+  /** The links to the primary. `checkReplicas` uses the first one. */
   private readonly links: Array<Link> = []
   private primary: Report | undefined
   /** Until when the primary may be used, and when it last had all its replicas, in the time of `performance.now()`. */
@@ -240,7 +243,8 @@ export class Sentinels {
 
 const readReport = async (link: Link, name: string): Promise<Report> => {
   const atMillis = performance.now()
-  // Between the promotion and the end of a failover, only the second reply names the new primary.
+  // Both commands are needed. Between the promotion of a replica and the end of the failover, the first reply still
+  // names the old primary, and only the second names the new one.
   const [state, [host, port]] = (await Promise.all([
     link.ask(["SENTINEL", "MASTER", name]),
     link.ask(["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])

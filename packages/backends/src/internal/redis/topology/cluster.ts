@@ -31,7 +31,7 @@ interface Node {
   readonly close: () => void
 }
 
-/** Returns `host:port`. A node that announces no host has that of the node which has named it. */
+/** Returns `host:port`. If a node is announced without a host, it has the host of `namedBy`, the node that answered. */
 const addressOf = ([host, port]: Announced, namedBy: string): string =>
   `${host || namedBy.slice(0, namedBy.lastIndexOf(":"))}:${port}`
 
@@ -97,7 +97,8 @@ class Cluster implements Topology {
 
   private add(address: string): Node {
     if (this.closing.signal.aborted) throw new ClosedError()
-    // A paused primary keeps its connections. Only the other nodes can tell that it was replaced.
+    // When this node is late, ask the others for the slots. A paused primary keeps its connections open, and only the
+    // other nodes can tell that it was replaced.
     const onSuspect = () => this.refresh(address)
     const endpoint = new Endpoint({ ...this.clients.nodeAt(address), onSuspect }, this.options)
     const link = new Link(endpoint)
@@ -130,8 +131,9 @@ class Cluster implements Topology {
   }
 
   /**
-   * Finds out which node has each slot. Asks one node after the other, and `suspect` last, until one answers. Each is
-   * asked `checkMillis` after the one before, so a silent node delays the result only that long.
+   * Finds out which node has each slot. Asks one node after the other until one answers, and asks `suspect`, a node
+   * that has just failed, last. It waits only `checkMillis` before it also asks the next node, so a silent node causes
+   * only that much delay.
    */
   async readSlots(suspect?: string): Promise<void> {
     const { clients, members } = this

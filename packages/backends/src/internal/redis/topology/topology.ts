@@ -35,7 +35,8 @@ export const discover = async (options: Options): Promise<Topology> => {
   const redis = await loadDriver()
   if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
   const cluster = () => ofCluster(Clients.clusterOf(redis, options.urls, options), options)
-  // The first node may be paused. A cluster asks the others meanwhile. If that fails, the loop finds out why.
+  // With several addresses, it is probably a cluster. Try that first, because it asks the other nodes, too, if the
+  // first one is paused. If it fails, the loop below finds out why.
   const found = options.urls.length > 1 ? await cluster().catch(() => undefined) : undefined
   if (found !== undefined) return found
   let last: unknown
@@ -44,7 +45,8 @@ export const discover = async (options: Options): Promise<Topology> => {
       return (await ofServer(serverAt(redis, url, options), options)) ?? (await cluster())
     } catch (error) {
       if (error instanceof Refusal) throw error
-      // A Sentinel knows neither the users nor the databases of its primary.
+      // The address may lead to a Sentinel by mistake. That refuses the user or the database of its primary, with an
+      // error that hides the real cause.
       if (!isTransient(failureOf(error))) await refuseSentinelAt(redis, url, options)
       last = error
     }
@@ -91,7 +93,7 @@ const ofServer = async (target: Target, options: Options): Promise<Topology | un
     const info = String(await link.ask(["INFO"]))
     refuseSentinel(info)
     if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open, close)
-    // Otherwise the error would name only the first command that the user lacks.
+    // Checks the commands of a cluster now, so that one error names all that the user lacks, and not only the first.
     await checkCommands((args) => link.ask(args), [], true)
   } catch (error) {
     close()
@@ -119,7 +121,7 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
 
 const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
   if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadDriver(), own), options)
-  // Only for the classes of its errors. The client may come from `@redis/client` instead.
+  // The package is loaded only to recognize the classes of its errors. It may be missing, which does no harm here.
   await loadRedis().catch(ignore)
   const create = () => Clients.copyOfClient(own)
   refuseOldClient(create())

@@ -1,8 +1,10 @@
 /**
  * Holds a transaction of the user's SQL client (`Driver.ts`) open while an attempt of `PostgresTx.transactOn` runs. The
- * driver begins it and rolls it back. Weft commits it, by `COMMIT AND CHAIN` in one message with its request. So the
- * lock of the store never waits for this process, and a pooler keeps the connection. The driver's own `COMMIT` then
- * ends an empty transaction.
+ * driver begins the transaction, and rolls it back if needed.
+ *
+ * But Weft commits it, in the same message as its commit request. So the server never holds the lock of the store while
+ * it waits for this process. Weft uses `COMMIT AND CHAIN`, which begins a new transaction at once, so that a pooler
+ * does not give the connection to another client. The driver's own `COMMIT` then ends that empty transaction.
  */
 import type { Attempt } from "@weft/domain/internal"
 import * as Effect from "effect/Effect"
@@ -54,6 +56,7 @@ export class DriverTransaction<T> implements Sender {
     })
     this.begun = Promise.race([begun, ended])
     this.closed = ended.catch((cause: unknown) => void (this.failure = { cause }))
+    // An empty first call. It keeps `close` waiting until the driver has begun the transaction, or has failed to.
     this.use(async () => {}).catch(ignore)
   }
 
@@ -102,7 +105,9 @@ export class DriverTransaction<T> implements Sender {
     return Effect.gen({ self: this }, function* () {
       const { source, staging } = callAsText(call)
       const last = this.marks.beforeCommit(before)
-      // The server would log the values with a message that fails. So what may fail goes first, in a message of its own.
+      // The next message has the values of the request in its text, and the server writes a message that fails to its
+      // log. So the statements that may fail go first, in a message of their own. The bare `select` fails if the
+      // transaction is aborted already.
       if (last.length > 0 || this.mayBeAborted) yield* this.send([...last, "select"])
       yield* this.send(staging)
       if (this.driver.execute === undefined)
@@ -128,7 +133,10 @@ export class DriverTransaction<T> implements Sender {
     return this.send(["COMMIT AND CHAIN"])
   }
 
-  /** Each client converts types in its own way, but none changes a text. */
+  /**
+   * Runs a query, and returns its column `reply`, a JSON text. Each client converts other types in its own way, but
+   * none changes a text.
+   */
   private replyOf(sql: string): Effect.Effect<string, SqlError> {
     return this.own(async (tx): Promise<string> => Object((await this.driver.query(tx, sql))[0]).reply)
   }

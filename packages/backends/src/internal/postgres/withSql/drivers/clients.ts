@@ -12,8 +12,8 @@ type PgResult = { readonly rows: Rows } | ReadonlyArray<{ readonly rows: Rows }>
 const firstRows = (result: PgResult): Rows => ("rows" in result ? result : result[0]!).rows
 
 /**
- * The error for a client that is no pool. Weft's commit would end the transaction around it, or another one that shares
- * the connection.
+ * The error for a client that is not a pool. Weft sends `COMMIT` itself. On a transaction or on a single connection,
+ * that would also commit other work of the application.
  */
 const needsPool = (driver: string, given: string): TypeError =>
   new TypeError(
@@ -24,8 +24,9 @@ const needsPool = (driver: string, given: string): TypeError =>
 const isPgConnection = (client: unknown): boolean => "connectionParameters" in Object(client)
 
 /**
- * After a `query_timeout` of `pg`, the rollback of Drizzle and Prisma gets lost, and the connection returns to its pool with
- * the transaction open. `settings` are those of a pool or a connection.
+ * Throws if the client has the option `query_timeout` of `pg`. After such a timeout, the rollback of Drizzle and Prisma
+ * gets lost, and the connection returns to its pool with the transaction still open. `settings` are those of a pool or
+ * of a connection.
  */
 const refuseQueryTimeout = (driver: string, settings: unknown): void => {
   const { connectionString, query_timeout: millis } = Object(settings)
@@ -43,7 +44,10 @@ interface PgConnection {
   off(event: "error", listener: () => void): unknown
 }
 
-/** The second signature is there because TypeScript matches overloads from the last one. */
+/**
+ * A `Pool` of `pg`. TypeScript matches overloads from the last one, so `T` is inferred only if this type has both
+ * signatures of `connect`.
+ */
 interface PgPool<T> {
   connect(): Promise<T>
   connect(callback: never): void
@@ -60,7 +64,8 @@ export const pg = <T extends PgConnection>(pool: PgPool<T>): Driver<T> => {
     async transaction(body) {
       const connection = await pool.connect()
       let isBroken = false
-      // The pool does not listen to a connection that is in use, so its loss would end the process.
+      // The pool does not handle the errors of a connection that is in use. Without a handler, a lost connection would
+      // end the process.
       const onError = () => void (isBroken = true)
       connection.on("error", onError)
       try {
@@ -98,7 +103,7 @@ export const drizzle = <T extends { execute(sql: string): PromiseLike<unknown> }
   return {
     transaction: (body) =>
       db.transaction(async (tx) => {
-        // Only a connection shows what it has from `pg.defaults`.
+        // Checks again, because a `query_timeout` from `pg.defaults` shows only on a connection, and not on the pool.
         refuseQueryTimeout("drizzle", Object(tx).session?.client?.connectionParameters)
         await body(tx)
       }),
@@ -107,7 +112,8 @@ export const drizzle = <T extends { execute(sql: string): PromiseLike<unknown> }
       // Postgres.js returns a list of rows, or such a list for each statement.
       const first: unknown = Array.isArray(result) ? result[0] : result
       if (Array.isArray(first)) return first
-      // Weft has no column of that name.
+      // A result of `pg` has `rows`. It can't be mistaken for a row of Postgres.js, because no query of Weft has a
+      // column called `rows`.
       return ("rows" in Object(first) ? Object(first).rows : result) as Rows
     }
   }

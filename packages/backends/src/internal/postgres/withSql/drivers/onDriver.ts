@@ -59,7 +59,8 @@ const runAttempt = <T>(
     const prepared = Effect.gen(function* () {
       yield* store.inTime("BEGIN", transaction.begin())
       const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), Open, { driver, query })
-      // The body may have stopped waiting for a query. Its end is no part of the commit, whose time is limited.
+      // The body may have stopped waiting for a query that is still running. Wait for it here, because the commit has a
+      // time limit, and this wait must not count towards it.
       yield* attempt.idle.await
       yield* commit.prepare(value)
       return value
@@ -68,7 +69,8 @@ const runAttempt = <T>(
       attempt.end(() => {
         const { isBusy } = transaction
         const closed = transaction.close(Exit.isSuccess(exit))
-        // The outcome is decided. A promise that is still running may take any time, and the driver ends after it.
+        // The outcome is decided. If a query is still running, the driver can end only after it. That may take any
+        // time, so the caller does not wait.
         if (isBusy) return Effect.void
         const what = Exit.isSuccess(exit) ? "COMMIT" : "ROLLBACK"
         return Effect.ignore(
