@@ -65,8 +65,8 @@ export type Entry = Handle & {
   /** Replaces the parts of such JSON that any of its Schemas has as `Redacted` by `{ "$weft": "redacted" }`. */
   readonly redact: (json: Schema.Json) => Schema.Json
   /**
-   * Why you should only read it: something that the application checks is not stored. `undefined` if its other
-   * applications can use whatever you write.
+   * Set if you should only read this collection, with the reason: its application checks something that is not stored.
+   * If it is `undefined`, the application can use whatever you write through `handle`.
    */
   readonly readOnly: string | undefined
 }
@@ -174,7 +174,8 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks
     readable = value
     const key = description.key && restoreSchema(description.key, checks)
     const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
-    // Records and documents have a codec for each part, so they read only schemas that are compatible with the newest.
+    // `DStruct` and `DDoc` have a codec for each field. `readerOf` can't decode such parts, so these two read only
+    // values of Schemas that are compatible with the newest.
     const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
     Description.of(opened.handle)!.base.registration.adopt(description, hasParts ? undefined : readerOf)
     return {

@@ -103,7 +103,10 @@ export interface SyncLane {
   /** Returns the current cell of a key. */
   readonly cell: (key: Key) => Cell | undefined
   readonly range: (range: Range) => ReadonlyArray<Entry>
-  /** Whether `record` has each commit after a version. Each watcher can still get the commit of which it is told. */
+  /**
+   * Whether `record` still has every commit after the version `since`. A listener of `watch` or `watchKeys` can always
+   * get the commit that it is being told of.
+   */
   readonly remembers: (since: Version) => boolean
   /** Returns the commit that has made a version. */
   readonly record: (version: Version) => CommitRecord
@@ -142,17 +145,24 @@ export interface ReadCache {
    */
   readonly confirmations?: (() => number) | undefined
   /**
-   * Returns the keys of each commit after `from`, up to `to`. Returns none unless the cache knows all these commits. With
-   * `channels`, the result may lack the keys of other channels. Optional. Without it, a result that was read here needs a
-   * second round trip in a busy store, and the clients of a server drop their caches at each commit. `cells` is a hint: so
-   * many cells must be read again without an answer.
+   * Returns the keys of each commit after `from`, up to `to`. Returns an empty list unless the cache knows all these
+   * commits. With `channels`, the result may lack the keys of other channels. `cells` is a hint: how many cells the
+   * caller must read again if it gets no result.
+   *
+   * Optional. Without it, a result that was read from this cache needs a second round trip in a busy store, and the
+   * clients of a server drop their caches at each commit.
    */
   readonly recentKeys?:
     | ((from: Version, to: Version, channels?: ReadonlyArray<Channel>, cells?: number) => RecentKeys)
     | undefined
-  /** Only for a cache that hears of some channels. Whether `recentKeys` will know these after the next read. */
+  /**
+   * Only for a cache that learns the changed keys of some channels, and not of all. Whether the next read will bring
+   * those of `channels`, so that `recentKeys` can then answer for them.
+   */
   readonly willHear?: ((channels: ReadonlyArray<Channel>) => boolean) | undefined
-  /** Frees the memory of some cells and ranges that a pass has used, and that are unlikely to be read again. Optional. */
+  /**
+   * Frees the memory of cells and ranges that are unlikely to be read again, such as those of a migration. Optional.
+   */
   readonly evict?: ((used: ReadRequest) => void) | undefined
 }
 

@@ -83,7 +83,7 @@ export class Backlog {
   /** How much work has ended within the last `targetMillis`, roughly. */
   get recentlyEnded(): number {
     const { targetMillis } = this
-    // The unfinished period counts, too. Otherwise a burst would be held at the old rate until the period ends.
+    // The present period counts, too. Otherwise a sudden burst would be limited by the low rate of the last period.
     return Math.max(this.rate * targetMillis, this.ended * Math.min(1, targetMillis / this.lastMillis))
   }
 

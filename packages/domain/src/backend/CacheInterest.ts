@@ -3,11 +3,13 @@
  * that other processes have changed in it. This class also knows since when the cache has heard all of each channel.
  * Pure.
  *
- * Hearing a channel keeps its cached cells usable beside the commits of others, but their keys must be sent. Workers
- * that share a queue would each get all keys of all others, and hardly read one of them: with 16 workers, a job cost 13
- * times the bytes. So a channel has a *credit*. Each key costs 1, and a lookup that needs the keys earns about what a
- * miss would cost. A channel without credit is not heard. The store searches its log for a quiet channel, too, so the
- * heard channels share that cost.
+ * Hearing a channel keeps its cached cells usable while other processes commit, but the store must send all their
+ * changed keys. That does not always pay. Workers that share a queue would each get the keys of all others, and hardly
+ * read one of them: with 16 workers, a job cost 13 times the bytes.
+ *
+ * So each channel has a *credit*, which is counted in keys. Each key that the store sends costs 1. Each lookup that
+ * needs these keys earns about what a miss would have cost. A channel without credit is not heard. The store also has
+ * to search its log when nothing has changed, and the heard channels share that cost.
  *
  * A response can also bring the new values of the changed keys. For that, a channel has a second credit. A commit earns
  * some if it has read a cell that another process had changed, because that value has saved, or would have saved, a
@@ -21,24 +23,33 @@ import { type Channel, everything, prefixesOf, prefixOf } from "../core/keys/Cha
 const firstCredit = 128
 const maxCredit = 4096
 
-/** The first lookup after a call saves a round trip. Each further one saves only the reading of a cell. In keys. */
+/**
+ * What a lookup earns, in keys. The first one after a call saves a round trip. Each further one saves only the reading
+ * of a cell.
+ */
 const roundTripCredit = 32
 const cellCredit = 4
 
 /** What it costs that the store searches the commits of others for one call, in keys. */
 const searchCost = 2
 
-/** A value that was missing earns only enough to try values out. They must then pay for themselves. */
+/**
+ * What a commit earns for a value that the store has not sent. It is only enough to ask for a few values, which must
+ * then earn further credit by being used.
+ */
 const trialCredit = 8
 
-/** A value costs as much as one key, and as one more for each so many bytes. */
+/** A value costs 1, like a key, and 1 more for each so many of its bytes. */
 const bytesPerKey = 128
 
-/** Further channels, and longer ones, count as `everything`. */
+/** The most channels that are tracked, and the longest name of one. Any other counts as the channel `everything`. */
 const maxChannels = 128
 const maxChannelBytes = 256
 
-/** So many calls go by until an unused channel is forgotten, and until a reason to name channels has lapsed. */
+/**
+ * An unused channel is forgotten after so many calls. Calls also stop listing channels if the list has not paid off for
+ * so many calls (`filtersUntil`).
+ */
 const patienceCalls = 1024
 
 /** About what a commit adds to a response besides its keys, in bytes. */
@@ -48,7 +59,7 @@ const allKeys: ReadonlyArray<Channel> = [everything]
 
 interface Used {
   readonly channel: Channel
-  /** The channels that have its keys, too, and itself. */
+  /** This channel, and all wider ones that contain its keys. */
   readonly within: ReadonlyArray<Channel>
   /** The cache has heard of each change after this version. */
   since: Version
@@ -59,13 +70,14 @@ interface Used {
   earnedAt: number
 }
 
-/**
- * Which channels the calls ask for, as follows from the credits. It is kept, because most calls change nothing of it.
- */
+/** Which channels the calls ask for. It follows from the credits, and is cached, because most calls don't change it. */
 interface Selection {
   /** The channels that have credit. */
   readonly heard: ReadonlyArray<Used>
-  /** How a call asks for them, and the channels of which it then learns nothing. */
+  /**
+   * The channels that a call lists, which leaves out those within another listed one. `unheard` are the channels that
+   * no listed one contains.
+   */
   readonly named: ReadonlyArray<Channel>
   readonly unheard: ReadonlyArray<Used>
   /** The heard channels that have credit for values, if there are any. */
@@ -74,14 +86,18 @@ interface Selection {
 
 export class CacheInterest {
   private readonly used = new Map<Channel, Used>()
-  /** The last commit that this process has not made in the call that reported it, and the last one that was filtered. */
+  /**
+   * `missedVersion` is the latest version that the cache has learned of as a commit of others. `filteredVersion` is the
+   * latest such version for which it has got only the keys of some channels.
+   */
   private missedVersion: Version = -1
   private filteredVersion: Version = -1
   private calls = 0
   private selection: Selection | undefined = undefined
   /**
-   * The list of channels makes each call longer, for nothing if the process has the store to itself. So calls have the list
-   * only while it keeps more out of their responses.
+   * The number of the last call that lists channels. Later calls ask for all keys. The list makes each call longer, and
+   * gains nothing if this process is the only writer. So this number moves on only while the list saves more bytes in
+   * the responses than it costs, or while some channel is not heard.
    */
   private filtersUntil = patienceCalls
 
@@ -142,10 +158,12 @@ export class CacheInterest {
   }
 
   /**
-   * Whether the cache has heard of each change on a channel after a version. The question earns the channel credit.
+   * Whether the cache has heard of each change on a channel after a version. Asking this is a lookup that needs the
+   * channel's keys, so the channel earns credit.
    *
-   * Without these keys, a long transaction reads all its `cells` again after each fetch, so each of them earns 1. Measured
-   * for 1,200 reads beside a busy writer of the same map: the store returns 2,100 cells, and 724,000 without that.
+   * `cells` is the number of cells that the caller must read again if the answer is no. A long transaction would do
+   * that after each fetch, so each of these cells earns 1. Measured for 1,200 reads beside a busy writer of the same
+   * map: the store returns 2,100 cells with this rule, and 724,000 without it.
    */
   hasSince(channel: Channel, version: Version, cells = 0): boolean {
     const used = this.use(channel)
@@ -153,7 +171,7 @@ export class CacheInterest {
     return version >= used.since
   }
 
-  /** Whether the next call will ask for a channel. If not, the question earns the channel credit. */
+  /** Whether the next call will ask for a channel. If not, the channel earns credit, because a caller wants it. */
   willHear(channel: Channel): boolean {
     const used = this.use(channel)
     if (this.calls >= this.filtersUntil || used.credit > 0) return true
@@ -173,7 +191,10 @@ export class CacheInterest {
     if (used.credit > 0 !== wasHeard) this.selection = undefined
   }
 
-  /** Notes that a commit has read a cell of a channel that another process had changed. Its value needs its key, too. */
+  /**
+   * Notes that a commit has read a cell that another process had changed. Both credits of the channel rise, because the
+   * store sends a value only together with its key. `wasSent` says whether the store had sent that value.
+   */
   earnForValue(channel: Channel, wasSent: boolean): void {
     const used = this.use(channel)
     const amount = wasSent ? roundTripCredit : trialCredit
@@ -181,7 +202,10 @@ export class CacheInterest {
     this.addValueCredit(used, amount)
   }
 
-  /** Notes that a commit has lost on a value that was sent. A read instead of that commit would have cost less. */
+  /**
+   * Notes that a commit has had a conflict on a value that the store had sent, and that was outdated again by then.
+   * Without that value, the transaction would have read the cell, which costs less than a failed commit.
+   */
   chargeOutdatedValue(channel: Channel): void {
     const used = this.use(channel)
     if (used.valueCredit > 0) this.addValueCredit(used, -roundTripCredit)
@@ -202,7 +226,10 @@ export class CacheInterest {
     return version >= this.filteredVersion
   }
 
-  /** Notes the response to a call that has named `asked`. It has `commits` of all those after `from`, up to `to`. */
+  /**
+   * Notes the response to a call that has asked for the channels `asked`. The response covers the versions after
+   * `from`, up to `to`, and `commits` has their keys on these channels.
+   */
   answered(asked: ReadonlyArray<Channel>, from: Version, to: Version, commits: ReadonlyArray<CommitKeys>): void {
     const { heard, named, unheard } = (this.selection ??= this.select())
     this.missedVersion = to

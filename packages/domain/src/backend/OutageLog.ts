@@ -11,7 +11,10 @@
 import * as Effect from "effect/Effect"
 import { hasCode, isOutage } from "./errors.ts"
 
-/** Between two probes, in milliseconds. Each loop that still fails has retried in this time (`Outages.ts`). */
+/**
+ * Time between two probes, in milliseconds. It is longer than the longest backoff in `Outages.ts`, so every caller that
+ * still fails has reported a failure in this time.
+ */
 const roundMillis = 1_500
 
 /**
@@ -26,7 +29,10 @@ const steadyRounds = 3
 export interface Options {
   /** What is away, in messages: "the store". */
   readonly label: string
-  /** A cheap call. A retry may hang for long, so the absence of failures does not show that the outage has ended. */
+  /**
+   * A cheap call that shows whether the store answers. The mere absence of failures does not show that, because a retry
+   * may hang for a long time.
+   */
   readonly probe: Effect.Effect<unknown, unknown>
   /** Runs an effect until the owner closes. */
   readonly fork: (effect: Effect.Effect<void>) => unknown
@@ -69,7 +75,10 @@ export class OutageLog {
     this.fork(this.watch())
   }
 
-  /** A call is sent again, and its caller still waits. That is also logged if it goes on for `steadyRounds`. */
+  /**
+   * Reports that an attempt has failed, and that the call will be sent again. This is logged if a probe fails, too, or
+   * if such failures go on for `steadyRounds`.
+   */
   attemptFailed(why: string): void {
     this.hasFailedInRound = this.state !== "calm"
     this.why = why
@@ -109,7 +118,10 @@ export class OutageLog {
     })
   }
 
-  /** The probe goes on, because its link may only be slow. */
+  /**
+   * Counts the store as down if the probe has no answer within `roundMillis`. It then never ends, so that the probe
+   * wins the race and is not interrupted: the link may only be slow.
+   */
   private noteLateProbe(): Effect.Effect<never> {
     return Effect.gen({ self: this }, function* () {
       for (let step = 0; step < stepsPerRound; step++) yield* Effect.sleep(roundMillis / stepsPerRound)

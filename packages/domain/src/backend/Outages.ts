@@ -22,12 +22,15 @@ import { StoreError } from "./StoreError.ts"
 const firstBackoffMillis = 10
 const maxBackoffMillis = 1_000
 
-/** Whether a caller would rather wait than fail. After `CommitUnknown`, its calls then find out their outcome. */
+/**
+ * Whether a caller is *patient*: it would rather wait for an outage to end than fail. After `CommitUnknown`, its calls
+ * then ask the store for their outcome.
+ */
 export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
 
 /**
- * Adds `IsPatient` to a context. A fiber looks up all its settings again in each new context. So the result is
- * memoized, and a consumer gets the same context for each take.
+ * Adds `IsPatient` to a context. Whenever a fiber gets a new context, it looks up all its settings again. So the result
+ * is memoized, and a loop such as a queue's consumer gets the same context each time.
  */
 const patientContext = /* @__PURE__ */ memoize((context: Context.Context<any>) => Context.add(context, IsPatient, true))
 
@@ -102,12 +105,13 @@ export class Outages {
         if (this.owner.isClosed()) return yield* this.owner.closedError()
         if (StoreError.is(error) && error.isOutage) this.owner.log.callFailed(error.message)
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
-        // When the store is back, a wait for a change just goes on, and reports no success. So a try that has lasted
-        // counts as one, and the backoff begins anew.
+        // A loop that waits for a change never succeeds, even when the store is back: it just goes on waiting. So a try
+        // that has lasted for a while counts as a success, and the backoff starts from its first value again.
         const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
         millis = hasLasted ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
         retryAtMillis = nowMillis + millis
-        // An outage may never end. So an interruption also ends the retries of an uninterruptible region, with the error.
+        // An outage may never end, so this sleep is interruptible even within an uninterruptible region. An
+        // interruption then ends the retries, and the caller gets the store's error.
         const slept = yield* Effect.exit(Effect.interruptible(Effect.sleep(millis * (1 - (yield* Random.next) / 4))))
         if (Exit.isFailure(slept)) return yield* Effect.fail(error)
         if (this.owner.isClosed()) return yield* this.owner.closedError()

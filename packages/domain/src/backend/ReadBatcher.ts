@@ -37,7 +37,10 @@ export interface Options {
 /** A call takes no further read once it has so many reads, keys and ranges together. */
 const maxCallSize = 1024
 
-/** A call may be large, or its connection silent. So reads wait at most so long to share a call, in milliseconds. */
+/**
+ * The longest time that reads wait for more reads to share their call, in milliseconds. They wait while other calls are
+ * in flight, and one of these may be large, or on a silent connection.
+ */
 const maxShareMillis = 50
 
 interface QueuedRead {
@@ -92,6 +95,7 @@ class Batcher {
       if (!this.isScheduled && throttle !== undefined) this.sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
       const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }
+      // If reads have lately come one at a time, and no other is open, there is no point in waiting to share a call.
       if (this.calls.company === 1 && this.readsInFlight + queue.size === 0) return this.send([read])
       queue.add(read)
       this.schedule()
@@ -102,7 +106,10 @@ class Batcher {
     })
   }
 
-  /** The call may wait for long, so it has no other reads, and none waits for it. */
+  /**
+   * Sends a read that waits for a turn. That may take long, so it gets a call of its own, which does not count towards
+   * `maxCalls`.
+   */
   private readInTurn(request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     return Effect.suspend(() => {
       if (this.isClosed) return Effect.fail(closedError())
@@ -196,7 +203,10 @@ class Batcher {
   }
 }
 
-/** Catches as `Effect.suspend` does, which would cost a lone read 1,000 instructions each time. */
+/**
+ * Turns an exception into a defect. `Effect.suspend` would do the same, but costs each single read 1,000 more machine
+ * instructions.
+ */
 const orDefect = <A>(make: () => A): A | Exit.Exit<never> => {
   try {
     return make()

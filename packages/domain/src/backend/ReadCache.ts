@@ -47,7 +47,7 @@ const entryBytes = 200
 /** Marks a cell that has changed since it was cached. */
 const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
 
-/** The value of a key that has no cell. The version beside it is the one since which that is known. */
+/** Stands for the value of a key that has no cell. The version of such an entry says since when that is known. */
 const absent = new Value(new Uint8Array(3))
 
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
@@ -57,9 +57,12 @@ interface CachedRange {
   readonly channel: Channel
   readonly version: Version
   readonly entries: ReadonlyArray<Entry>
-  /** No key of the log up to this version is in the range. Most ranges are never used again, so commits leave it alone. */
+  /**
+   * No commit up to this version has changed a key of the range. Later commits are checked only when the range is used
+   * again, because most ranges never are.
+   */
   checkedUpTo: Version
-  /** Whether it was used again since it was added, or since it was last the oldest. */
+  /** Whether it was used since it was added, or since it last got a second chance in `putRange`. */
   isUsed: boolean
 }
 
@@ -88,15 +91,20 @@ export class ReadCache implements Backend.ReadCache {
   private readonly cells: CachedCells
   private readonly interest = new CacheInterest()
   private readonly ranges = new Map<string, CachedRange>()
-  /** The engine looks up the range of the priority cells after each commit, and naming it costs more than finding it. */
+  /**
+   * The range of the last lookup, and its name. The engine looks up the same range, that of the priority cells, after
+   * each commit, and computing its name costs more than the lookup.
+   */
   private lastRange: { readonly range: Range; readonly name: string } | undefined = undefined
-  /** A lone read needs the channel of its key three times. */
+  /** The key of the last lookup, and its channel. A single read needs that channel three times. */
   private lastKey: { readonly key: Key; readonly channel: Channel } | undefined = undefined
-  /** Its version is that of the whole cache. */
+  /** The keys of the recent commits. Its version is that of the whole cache. */
   private readonly log: KeyLog
   private readonly maxValueBytes: number
   private readonly maxRangeBytes: number
-  /** Whether any cell may have `wasSent`. A process that has the store to itself need not look for these. */
+  /**
+   * Whether any cached cell was changed by another process, and so has `wasSent` set. If not, `judgeValues` is skipped.
+   */
   private hasForeignCells = false
 
   /** `maxBytes`: memory for everything, 80 MiB by default. Three quarters of it are for cells. */
@@ -131,7 +139,7 @@ export class ReadCache implements Backend.ReadCache {
 
   recentKeys(from: Version, to: Version, channels?: ReadonlyArray<Channel>, cells = 0): RecentKeys {
     const { interest } = this
-    // Each channel earns its credit, also after one that lacks keys.
+    // `map` and not `every`: each channel must earn its credit, even if an earlier one lacks keys.
     const known = channels?.map((channel) => interest.hasSince(channel, from, cells)) ?? [interest.hasAllSince(from)]
     return known.includes(false) ? [] : this.log.recentKeys(from, to)
   }
@@ -186,13 +194,16 @@ export class ReadCache implements Backend.ReadCache {
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
       const entries = reply.ranges[i]!
-      // No commit would tell of a new row of the inbox.
+      // Ranges of the inbox are not cached. SQL adds rows there without a commit, so the cache would not hear of them.
       if (bytesOf(entries) <= this.maxRangeBytes && !InboxCells.overlaps(ranges[i]!))
         this.putRange(rangeName(ranges[i]!), cachedRange(ranges[i]!, entries, version))
     }
   }
 
-  /** Ranges that are read only once would push out one that is read all the time. So a used range gets another round. */
+  /**
+   * Adds a range, and drops the oldest one if the cache is full. A range that was used again gets a second chance, and
+   * counts as the newest. Otherwise ranges that are read only once would push out one that is read all the time.
+   */
   private putRange(name: string, range: CachedRange): void {
     const { ranges } = this
     range.isUsed = ranges.has(name)
@@ -219,8 +230,9 @@ export class ReadCache implements Backend.ReadCache {
     const first = (update.recent?.missedUpTo ?? update.version) + 1
     for (let i = 0; i < replies.length; i++) {
       const reply = replies[i]!
-      // A request that changes nothing has the version of the commit before it. A request with a known id has that of its
-      // first copy, which may have had other writes.
+      // `own` gets the writes of each version that this call has made. Two kinds of replies must not count. A request
+      // that changes nothing has the version of the commit before it, hence `??=`. A request with a known id has the
+      // earlier version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version >= first)
         own[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
     }
@@ -302,7 +314,7 @@ export class ReadCache implements Backend.ReadCache {
     for (let i = 0; i < keys.length; i++) {
       const key = keys[i]!
       const cell = written?.get(key) ?? outdated
-      // A key that was deleted unseen, such as that of a job, is hardly ever read again.
+      // The deletion of a key that was never cached, such as that of a job, is not kept. It is hardly ever read again.
       if (cell.value !== absent || this.cells.peek(key) !== undefined) this.putWritten(key, cell, version)
     }
     this.log.push(keys)
@@ -316,7 +328,8 @@ export class ReadCache implements Backend.ReadCache {
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
       else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
       else if (write._tag === "Append") {
-        // The tickets of locks are read as ranges. Each would leave a deleted key here, and push out a useful cell.
+        // The tickets of locks are not cached by their keys. They are only read as ranges, and each would soon be
+        // deleted, stay here as an absent key, and push out a useful cell.
         if (!write.prefix.startsWith(SystemKeys.shared.locks))
           written.set(appendKey(write, version), { value: write.value, version })
       } else if (write._tag === "Count") written.set(write.key, outdated)
@@ -343,7 +356,10 @@ export class ReadCache implements Backend.ReadCache {
     return this.lastKey.channel
   }
 
-  /** Like `currentCell`, but is no read, and earns no credit. Otherwise a process that only adds to a counter would hear it for ever. */
+  /**
+   * Like `currentCell`, but does not count as a read, and earns the channel no credit. Otherwise a process that only
+   * adds to a counter would go on hearing the changes of that counter for ever.
+   */
   private peekCell(key: Key): Cell {
     const cached = this.cells.peek(key)
     return cached !== undefined && cached.knownAt >= this.interest.use(this.channelOfKey(key)).since
@@ -356,7 +372,8 @@ export class ReadCache implements Backend.ReadCache {
     const cached = this.ranges.get(this.lastRange.name)
     if (cached === undefined || this.dropIfChanged(this.lastRange.name, cached)) return undefined
     const { channel, version } = cached
-    // A search for the next key often leaves its collection. That is no reason to hear all others.
+    // A range that spans several collections has the channel `everything`, as when a search for the next key runs past
+    // the end of its collection. That must not earn credit, or the cache would hear all collections.
     const isKnown =
       channel === everything ? this.interest.hasAllSince(version) : this.interest.hasSince(channel, version)
     cached.isUsed ||= isKnown
@@ -392,7 +409,10 @@ export class ReadCache implements Backend.ReadCache {
     this.cells.setWritten(key, { version: cell.version, value: cell.value, cell, knownAt, isFirstMiss: false, wasSent })
   }
 
-  /** Returns `outdated` for a cell that is too large. For any other, the cache needs the changes of its channel. */
+  /**
+   * Returns the cell to keep for a key, or `outdated` if it is too large. For a cell that is kept, it notes that the
+   * cache now needs the changes of its channel.
+   */
   private admit(key: Key, cell: Cell): Cell {
     if (cell === outdated || cell.value.memoryBytes > this.maxValueBytes) return outdated
     this.interest.use(this.channelOfKey(key))

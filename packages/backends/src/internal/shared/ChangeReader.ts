@@ -32,7 +32,10 @@ const lingerMillis = 1000
  */
 export const details = ["version", "keys", "before", "values"] as const
 
-/** The commits of a channel. Only the channel of all keys has the detail `version`. */
+/**
+ * What a process wants to hear of one channel: its commits, in this detail. The detail `version` is used only with the
+ * channel that has all keys.
+ */
 export interface Interest {
   readonly channel: Channel
   readonly detail: (typeof details)[number]
@@ -42,7 +45,7 @@ export interface Interest {
 export const channelsWith = (interests: ReadonlyArray<Interest>, least: Interest["detail"]): ReadonlyArray<Channel> =>
   interests.filter(({ detail }) => details.indexOf(detail) >= details.indexOf(least)).map(({ channel }) => channel)
 
-/** The commits after a version, up to `upTo`, as far as they meet some interests. */
+/** One page of the log: the commits after some version, up to `upTo`. It has only what the given interests ask for. */
 export interface LogPage {
   /** The version of the store. */
   readonly version: Version
@@ -57,15 +60,15 @@ export interface LogPage {
   readonly records: ReadonlyArray<CommitRecord>
 }
 
-/** What a store tells about new commits. */
+/** What a `ChangeSource` calls to report new commits. The `Follower` below implements it. */
 export interface Listener {
   /** The version that the follower has reached. -1 until a stream has read the log. */
   readonly version: () => Version
-  /** Makes the follower read the log, unless a read in flight takes it to `version`. */
+  /** Makes the follower read the log. With `version`, it skips that read if it has reached that version by then. */
   readonly wake: (version?: Version) => void
   /**
-   * Hands over commits, which saves that read. `records` must have all that meet a confirmed subscription, after the
-   * version `after` and up to `upTo`.
+   * Hands over commits directly, so that the follower need not read the log. `records` must have every commit after the
+   * version `after`, up to `upTo`, that concerns a confirmed subscription.
    */
   readonly push: (after: Version, upTo: Version, records: ReadonlyArray<CommitRecord>, expiring?: Version) => void
   /** Ends the follower, because its subscriptions are lost. With an error, its streams fail instead of beginning anew. */
@@ -78,8 +81,9 @@ export type Subscribe = (interest: Interest) => Effect.Effect<void, never, Scope
 export interface ChangeSource {
   readonly readLog: (from: Version, interests: ReadonlyArray<Interest>) => Effect.Effect<LogPage, StoreError>
   /**
-   * Runs while the store has streams. Whatever the interests, the listener must hear of a new epoch, and of the store's
-   * version before the log has forgotten the last one that it has heard of.
+   * Reports new commits to `listener` while the store has streams. Whatever the interests, it must report each new
+   * epoch. It must also report the store's version often enough that the log still has all commits since the last
+   * version that it reported.
    */
   readonly listen: (listener: Listener) => Effect.Effect<Subscribe, never, Scope.Scope>
   /** Whether a stream that has started goes on after an error. The source must back off by itself. */
@@ -87,7 +91,7 @@ export interface ChangeSource {
 }
 
 interface Subscription extends Interest {
-  /** The follower has what meets this interest after this version. */
+  /** After this version, the follower has all commits for this interest. `Infinity` until a stream has read the log. */
   since: Version
 }
 
@@ -137,7 +141,10 @@ class Follower implements Listener {
    * reads the log by itself.
    */
   private storeVersion: Version = -1
-  /** The end of the last push that could not be used. No later one is complete until the log has reached it. */
+  /**
+   * The last version of a push that could not be used, because earlier commits were missing. Until `log` has reached
+   * this version, later pushes can't be used either.
+   */
   private missedUpTo: Version = -1
   private readonly waiting = new WaitingStreams()
   private readonly hasLog = Latch.makeUnsafe()
@@ -235,8 +242,9 @@ class Follower implements Listener {
       onFailure: () => this.lose(),
       onSuccess: (page) => {
         if (!continues(page, from)) return this.lose()
-        // The page lacks the channels of newer subscriptions. A stream that already waits for one would sleep through its
-        // commits, so it must wake and read them by itself.
+        // Subscriptions that were made during this read are not in the page, so the follower lacks their commits up to
+        // `upTo`. Their streams may be waiting already, and would miss these commits. So they are woken, and read that
+        // part of the log by themselves.
         const passedOver = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
         for (const each of passedOver) each.since = page.upTo
         if (passedOver.length > 0) this.waiting.wakeAll()
@@ -279,7 +287,8 @@ export const make = Effect.fnUntraced(function* (
   source: ChangeSource
 ): Effect.fn.Return<(request: ChangesRequest) => Stream.Stream<Change, StoreError>, never, Scope.Scope> {
   let isClosed = false
-  // A follower that has ended stays until its streams have left. New ones get the next.
+  // Numbers the followers. One that has ended stays in the map until its streams have left it, so new streams need a
+  // new key.
   let generation = 0
   const followers = yield* RcMap.make({
     idleTimeToLive: lingerMillis,

@@ -16,11 +16,17 @@ import type { StoreError } from "@weft/domain/StoreError"
 
 /** Asks a server to create the store if it has none, and to begin an epoch if it may have lost commits. */
 export interface Opening {
-  /** The server changes no store in a place of another name. Empty for any place. */
+  /**
+   * The name of the place that the process expects. If the server has another place, it changes nothing there. An empty
+   * name accepts any place.
+   */
   readonly place: string
   /** The store must reach an epoch after that of this version. -1 for none. */
   readonly above: Version
-  /** What the process had seen before it asked. Other calls may see later versions than the response has. */
+  /**
+   * What the process had seen when it sent this step. By the time of the response, other calls may have seen later
+   * versions than the response has. That must not look like a loss.
+   */
   readonly seen: StoreIdentity.Seen | undefined
   /** What an earlier step has found. */
   readonly loss?: StoreIdentity.LostCommits | undefined
@@ -33,14 +39,20 @@ export interface Opened extends StoreIdentity.Found {
   readonly createdMillis: number
   /** Whether this very call has created the store. */
   readonly isNew: boolean
-  /** Whether this server has itself made the commit with the version that the process has seen, if it can tell. */
+  /**
+   * Whether this server has itself written the version that the process has seen, since its last start. If the process
+   * has seen that version on another server, the two have different commits with one version.
+   */
   readonly hasMadeSeen?: boolean
 }
 
 /**
- * If an address alternates between two running servers, each lacks the commits of the other, and each change would cost an
- * epoch. So a process leaves a server only so often, and then refuses it. That allows one switch to be taken back.
- * A server that lacks no commit is never refused: a Redis Cluster may move a slot back and forth.
+ * How often a process may leave one server before it refuses to go back there. If an address alternates between two
+ * running servers, each lacks the commits of the other, and each switch would use up an epoch. With 2, an operator can
+ * still take one switch back.
+ *
+ * The limit applies only to a server that lacks commits. A Redis Cluster may move a slot back and forth, and loses
+ * nothing by that.
  */
 const maxDepartures = 2
 
@@ -54,7 +66,10 @@ export class KnownStore {
   atMillis = 0
   server = ""
   private identity = ""
-  /** The identity of each store that this process has used. Each further one costs an epoch, so the set stays small. */
+  /**
+   * The identities of all stores that this process has used. The set stays small, because each change of the store uses
+   * up an epoch.
+   */
   private readonly identities = new Set<string>()
   /** How often this process has left each server for another one. */
   private readonly departures = new Map<string, number>()
@@ -92,8 +107,8 @@ export class KnownStore {
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
     const isAsked = name === asked.place
-    // A store that was created since the process last saw its own may have replaced that one, as after a reset. An
-    // older store is another one.
+    // The place may have another name than before. If its store was created after the process last saw its own, it may
+    // have replaced that one, as after a reset. If it is older, it is a different store.
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)

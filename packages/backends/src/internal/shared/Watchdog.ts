@@ -6,7 +6,8 @@
  * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not answer there either, or is
  *    working on the call, the connection stays, and the probe is repeated.
  * 3. A large call may still be on its way, which the sender can't see. So the probe first sends as many bytes itself.
- * 4. If the probe has overtaken the call by half a second, the connection is replaced.
+ * 4. If the call still has no response half a second after all that, the probe has *overtaken* it, and the connection
+ * is replaced.
  * 5. After `replyMillis` without any progress, it is replaced in any case.
  *
  * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. A timer *checks* each
@@ -23,7 +24,7 @@ export const defaultReplyMillis = timeoutsOf().leaseMillis
 export interface Options {
   /** Longest wait without progress, in milliseconds. */
   readonly replyMillis: number
-  /** The other times are parts of this, or of `replyMillis` if that is shorter. */
+  /** All other times are fractions of this one, or of `replyMillis` if that is shorter. */
   readonly leaseMillis: number
   readonly warn: (message: string) => void
   /** The logs of the stores that use the server. They learn of each probe that fails. */
@@ -38,7 +39,7 @@ export const makeWarn: Effect.Effect<Options["warn"]> = Effect.map(
 
 /** What the rule needs of a connection. */
 export interface Watched {
-  /** By this name a probe asks for its call, if the server can tell. */
+  /** The name by which a probe asks the server whether it works on this connection's call. Only PostgreSQL can tell. */
   readonly tag?: string
   readonly bytesRead: () => number
   /** The size of the calls that wait for a response. */
@@ -49,7 +50,7 @@ export interface Watched {
   readonly drop: (why: string) => void
 }
 
-/** A response that the probe has overtaken gets so many more checks. TCP may have to send it again. */
+/** After a probe has overtaken a call, the call gets so many more checks. TCP may have to resend its response. */
 const graceChecks = 2
 
 /** After a slow response, a probe comes at most so many checks later than usual. That is a fifth of the lease. */
@@ -62,7 +63,7 @@ export class Watchdog {
   readonly prober: Prober
   /** How the log names the server. */
   readonly label: string
-  /** The slowest recent response. It counts for one lease. */
+  /** How many checks the slowest recent response took. That is remembered for the time of one lease. */
   private slowest = { checks: 0, untilMillis: 0 }
 
   constructor(label: string, openProbe: () => Probe, options: Options) {
@@ -72,13 +73,17 @@ export class Watchdog {
     this.prober = new Prober(openProbe, this.timeouts)
   }
 
-  /** On a link whose round trip is longer than a silence, each call would open a probe. So slow responses delay it. */
+  /**
+   * After how many silent checks a probe starts. On a link whose round trip is longer than the usual limit, each call
+   * would start one. So the limit grows by the delay of the slowest recent response.
+   */
   get checksUntilProbe(): number {
     return checksPerSilence + this.extraChecks
   }
 
   /**
-   * Remembers a response that came after so many checks, if it was slow, and about as slow as the slowest recent one.
+   * Records that a response came after so many checks. It becomes the slowest recent one if it was slow enough to start
+   * a probe, and at least about as slow as the present slowest.
    */
   noteResponse(afterChecks: number): void {
     const checks = Math.min(afterChecks, maxExtraChecks)
@@ -101,10 +106,10 @@ export class Watchdog {
   }
 }
 
-/** A time in which a connection waits, and receives nothing. */
+/** A time in which a connection waits, and receives nothing. All its times are counted in checks since its start. */
 interface Silence {
   checks: number
-  /** The check until which the call has told the server to wait. */
+  /** The check from which a response is due. It is 0, unless the call has asked the server to block. */
   readonly dueAt: number
   /** The check of the last progress. */
   progressAt: number
@@ -112,11 +117,13 @@ interface Silence {
   probeAt: number
   /** The check at which the connection is replaced. `Infinity` unless a probe has overtaken it. */
   replaceAt: number
-  /** What probes must still send, to have sent as much as the connection. */
+  /** How many bytes probes must still send, to have sent as many as the unanswered calls have. */
   bytesToSend: number
 }
 
-/** Applies the rule to one connection. A call only changes a count, because a timer for each would slow it. */
+/**
+ * Applies the rule to one connection. One timer serves all its calls, because a timer for each would slow them down.
+ */
 export class Watch {
   private readonly connection: Watched
   private readonly watchdog: Watchdog
@@ -216,7 +223,8 @@ export class Watch {
   private async overtakes(silence: Silence): Promise<boolean> {
     const { prober } = this.watchdog
     const { tag } = this.connection
-    // An older probe has a head start on a handshake, and may lead to another server.
+    // The probe needs a connection that is newer than this one. An older one has long finished its handshake, so the
+    // comparison would be unfair. It may also lead to another server.
     prober.closeIfOlder(this.openedMillis)
     if (await prober.isWorkingFor(tag)) return false
     while (silence.bytesToSend > 0 && this.silence === silence) {

@@ -41,15 +41,15 @@ const formatByte = 1
 
 const Flag = { before: 1, after: 2, omitted: 4 } as const
 
-/** A value that is cached may keep a row of this size in memory, in bytes. */
+/** A value may share the memory of its row if the row has at most so many bytes. See `detached`. */
 const maxSharedBytes = 1024
 
 export class LogWriter {
   private readonly to = new ByteWriter()
 
   /**
-   * Encodes the changes of a batch. The result is valid until the next call. A store may omit the new values of a delta
-   * that it writes elsewhere in the same step.
+   * Encodes the changes of a batch. The result is valid until the next call. A store sets `omitNewValues` for a delta
+   * whose new values it writes elsewhere, in the same atomic step.
    */
   encode(deltas: ReadonlyArray<LoggedDelta>): Uint8Array {
     const { to } = this
@@ -167,7 +167,10 @@ const readChange = (from: ByteReader, version: Version): LoggedChange => {
 
 const readValue = (from: ByteReader): Value => new Value(from.view(from.varint()))
 
-/** Returns a cell of `"views"` that may be kept. Without a copy, a small value would keep its whole row in memory. */
+/**
+ * Returns a cell that is safe to keep for long. A cell that was decoded as `"views"` shares the memory of its row, so a
+ * small value would keep a large row alive. Such a value is copied.
+ */
 export const detached = (cell: Cell): Cell => {
   const { bytes } = cell.value
   const isSmall = bytes.buffer.byteLength > Math.max(maxSharedBytes, 2 * bytes.length)

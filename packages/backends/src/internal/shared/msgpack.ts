@@ -13,7 +13,7 @@ const initialBytes = 512
 /** V8 keeps a `Uint8Array` of up to so many bytes in its own heap. */
 const maxHeapBytes = 64
 
-/** A view may keep so many bytes alive besides its own. */
+/** `lastingBytes` returns a view only if that keeps at most so many other bytes alive. */
 const maxRetainedBytes = 128
 
 export class Writer {
@@ -207,8 +207,9 @@ export class Reader {
   }
 
   /**
-   * Like `bytes`, for a message that nobody changes later. A copy needs `malloc`. So if the message has little else in its
-   * memory, as the response to a lone read, this returns a view.
+   * Like `bytes`, but may return a view instead of a copy, so the message must not be changed later. A large copy needs
+   * a call of `malloc`. A view avoids that, but keeps the whole message in memory. So it is used only if the message
+   * has little else in it, such as the response to a single read.
    */
   lastingBytes(skip: number): Uint8Array {
     const { at, buffer } = this

@@ -52,7 +52,10 @@ const exportLines = <const C extends Collections>(
     Stream.onStart(onlyOutside("Archive.export"))
   )
 
-/** On a store without an inbox no call looks for rows, so the imported jobs of `toSql` would wait for a worker. */
+/**
+ * Moves the imported rows of a job queue's inbox into the queue. On a store with an inbox, the calls of the queue do
+ * that. On other stores they don't look for rows, so these jobs would stay invisible until a worker runs.
+ */
 const relayImported = Effect.fnUntraced(function* (collection: object) {
   const inbox = catchUpOf(collection)?.inbox
   if (inbox === undefined) return

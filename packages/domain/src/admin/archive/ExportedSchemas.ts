@@ -17,7 +17,10 @@ const descriptionOf = ({ text }: Records.SchemaRecord) => JSON.parse(text) as Re
 const liveRecords = ({ history, records }: Records.StoredSchemas) =>
   records.filter(({ number }) => !history.dropped.includes(number))
 
-/** Returns the schemas of a store with their history, as the first line has them. */
+/**
+ * Returns the schemas of a collection and their history, as the first line of an export has them. Dropped schemas are
+ * left out, and the others are numbered anew from 1.
+ */
 const renumbered = (stored: Records.StoredSchemas) => {
   const records = liveRecords(stored)
   const numbers = records.map(({ number }) => number)
@@ -41,7 +44,7 @@ export class ExportedSchemas {
   readonly heading: Heading
   /** The schemas as an empty store has them after the import. */
   readonly stored: Records.StoredSchemas
-  /** The number of lines that name none: the newest schema that is not retired. */
+  /** The schema of a line that names none: the newest one that is not retired. */
   readonly current: number
   private readonly texts = new Map<number, ValueText>()
   private readonly part: string | undefined
@@ -137,7 +140,8 @@ export class ExportedSchemas {
       .map((each) => ({ ...each, after: Math.max(0, ...numbers.slice(0, each.after)) }))
       .filter(({ from, to }) => !history.readThrough.some((each) => equal(each.from, from) && equal(each.to, to)))
     const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
-    // An application may still write under a schema that the store has in use.
+    // An imported schema that the export has as retired is retired here only if this store did not have it in use.
+    // Otherwise an application may still write under it.
     const wasInUse = liveRecords(target).map(({ number }) => number)
     const next = {
       ...history,

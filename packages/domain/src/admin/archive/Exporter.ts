@@ -60,7 +60,8 @@ export const exportTo = <A>(
   const { store } = prepared[0]!.base
   const pages = Effect.gen(function* () {
     const { backend, past } = (yield* storeIn(store)).engine
-    // By a later time, an entry that was renewed since the first page would seem to have expired.
+    // All pages check expiry against the time of the start. The scan shows the entries as they were then. With a later
+    // time, an entry whose expiry was extended since would seem to have expired.
     const startMillis = yield* storeNow(backend)
     return Stream.mapEffect(scan([first, ...others], { name: output.name, backend, past }), (page) =>
       Effect.catchDefect(

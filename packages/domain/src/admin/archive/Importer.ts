@@ -69,13 +69,13 @@ export class Importer {
   static readonly stepLines = 500
   private readonly collections: ReadonlyMap<string, PreparedCollection>
   private readonly options: ImportOptions
-  /** The collections of the file, from its first line on. Those that have begun are removed. */
+  /** The collections that the first line names. Each is removed from this map when its lines begin. */
   private sources: Map<string, LineReader> | undefined
   private source: LineReader | undefined
   /** How many lines of this collection were read. */
   private lineCount = 0
   private pending: Array<PendingLine> = []
-  /** Length of the waiting lines. */
+  /** The number of characters of the lines in `pending`. */
   private pendingCharacters = 0
   /** The number of the line that is being read, from 1. */
   private lineNumber = 0
@@ -211,8 +211,11 @@ export class Importer {
   }
 
   /**
-   * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
-   * running processes keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
+   * Removes all cells of a collection. That includes those which the public `clear` of a collection would keep. Only
+   * the list of a map's indexes stays, so that running processes go on maintaining these indexes.
+   *
+   * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
+   * so they go first, and no step leaves an entry without its index cells.
    */
   private clear(collection: PreparedCollection): Effect.Effect<void, StoreError, any> {
     const { base } = collection
@@ -285,7 +288,10 @@ export class Importer {
   }
 }
 
-/** An import needs no Schema of the application, so it does not open the collection. */
+/**
+ * Runs a transaction without opening the collection. Opening would compare the application's Schema with those in the
+ * store, and an import does not depend on that Schema.
+ */
 const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
   Operation.make(base.store, "import", run)
 

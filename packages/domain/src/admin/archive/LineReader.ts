@@ -28,17 +28,20 @@ export const messageOf = (error: unknown): string =>
 
 const doesNotFit = (error: unknown): string => `does not fit its Schema: ${messageOf(error)}`
 
-/** Its effects fail with the rest of a sentence that begins with "Line 7". */
+/** Checks the lines of one collection. A failure is a text that completes a sentence such as "Line 7 ...". */
 export class LineReader {
   readonly collection: PreparedCollection
   readonly schemas: ExportedSchemas
-  /** How the importing application reads each schema. Empty without an application. */
+  /**
+   * For each schema of the export: whether and how the importing application can read its values. Empty if a tool
+   * imports without the application's code.
+   */
   private readonly verdicts: ReadonlyArray<Verdict>
   /** The number of the application's own schema in the export, and its codecs. */
   private readonly own: { readonly number: number; readonly codecAt: CodecAt | undefined } | undefined
   private readonly keyTests: ReadonlyArray<(part: unknown) => boolean>
 
-  /** May throw if the first line has something that is no shape. */
+  /** May throw if the first line of the export has an invalid description of a Schema. */
   constructor(collection: PreparedCollection, schemas: ExportedSchemas) {
     this.collection = collection
     this.schemas = schemas
@@ -49,7 +52,7 @@ export class LineReader {
     const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
     this.own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
     this.keyTests = schemas.descriptions.map((description, i) => {
-      // Without its application, a key of a type of the user's own can't be checked.
+      // A key Schema with a type of the application's own can't be restored. Any key is accepted then.
       const restored = () =>
         Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
       const decode = Schema.decodeUnknownOption(

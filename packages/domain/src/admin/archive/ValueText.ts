@@ -72,7 +72,7 @@ interface Converter {
 }
 
 export class ValueText {
-  /** Whether the stored schema refuses all that its application refuses. */
+  /** Whether the Schema that was restored from the store has all checks of the application's own Schema. */
   readonly isExact: boolean
   private readonly partAt: CodecAt
   private readonly converters = new Map<CellSchema, Converter>()

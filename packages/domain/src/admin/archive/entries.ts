@@ -1,6 +1,7 @@
 /**
- * Reads the entries of maps and sets for `weft query`. It is the scan of an export, but it hands on JSON instead of text.
- * It skips the export's check that an import would store the same bytes, so no value comes as its bytes.
+ * Reads the entries of maps and sets for `weft query`. It uses the same scan as an export, but returns JSON instead of
+ * text. An export writes a value as raw bytes if its JSON would not import to the same bytes. This file skips that
+ * check, so all values come as JSON.
  */
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

@@ -33,7 +33,9 @@ const optionalMillis = Schema.optionalKey(Schema.Finite)
 const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
 const flag = Schema.optionalKey(Schema.Literal(true))
 
-/** The fields of a `JobRecord` in the order of the lines. A job that is active has no run in the file. */
+/**
+ * The fields of a `JobRecord`, in the order in which a line has them. The fields about a current run are not exported.
+ */
 const record = {
   name: Schema.optionalKey(Schema.String),
   serial: optionalCount,
@@ -90,8 +92,9 @@ const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])
 
 /**
- * The record of an active job without its run. One that is cancelled is delayed and due. So the scheduler ends it, and tells
- * its group and its parents, whose lines may come later.
+ * Returns the record of an active job as it is exported: without its current run. If the job was cancelled during that
+ * run, it is exported as delayed and due. The scheduler of the importing store then ends it, and tells its group and
+ * its parents. The import can't do that itself, because their lines may come later.
  */
 const afterRun = (active: JobRecord): JobRecord => {
   const { postponed, ...record } = withoutRun(active)
@@ -100,8 +103,9 @@ const afterRun = (active: JobRecord): JobRecord => {
 }
 
 /**
- * A job that was active is waiting in the file, although its group may be paused or at its rate limit. So a waiting job of
- * a group with a gate is imported as delayed and due. The scheduler then lets it try that gate.
+ * Keeps an imported job from bypassing the *gate* of its group, the cell that pauses the group or limits its rate. A
+ * job that was active is exported as waiting, although its gate may be closed. So a waiting job of such a group is
+ * imported as delayed and due. The scheduler then checks the gate before the job may run.
  */
 const behindGate = (tx: TxView, { groups }: JobCells, record: JobRecord): JobRecord => {
   const { group, state } = record
@@ -110,10 +114,13 @@ const behindGate = (tx: TxView, { groups }: JobCells, record: JobRecord): JobRec
   return isGated ? { ...record, state: "delayed" } : record
 }
 
-/** A value that this process has written still has the fields that are `undefined`. Its bytes don't. */
+/**
+ * Drops the fields that are `undefined`. A value that this process has written itself may still have them, but the same
+ * value decoded from its bytes does not, and both must give the same line.
+ */
 const withoutUndefined = (fields: unknown): object => JSON.parse(JSON.stringify(fields))
 
-/** The view `inbox` of PostgreSQL would fail for any other row. */
+/** A row of the inbox must be a JSON object. With any other row, the view `inbox` of PostgreSQL would fail. */
 const isJsonObject = (text: string): boolean =>
   text.startsWith("{") && Result.isSuccess(Result.try(() => JSON.parse(text)))
 
@@ -138,7 +145,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) }),
     // The controls of a group, and its latest starts.
     Schema.Struct({ ofGroup: Schema.String, gate: Gates.Gate }),
-    // That the queue has an `onDead`, and the deaths for which that has still to run.
+    // Whether the queue has an `onDead` handler, and the dead jobs for which that handler has still to run.
     Schema.Struct({ hasOnDead: Schema.Literal(true) }),
     Schema.Struct({ valueOfDeath: Schema.String, value }),
     Schema.Struct({ death: Death }),
@@ -148,7 +155,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     })
   ])
 
-/** Stores a row of the inbox at a position before all that SQL adds, whatever the epoch of the store. */
+/** Stores a row of the inbox. Its position sorts before that of any row that SQL adds, in whatever epoch. */
 const writeRow = (tx: TxView, queue: string, json: string, index: number): void => {
   const value = InboxCells.rowValue(json)
   const { error, id } = rowOf(value)

@@ -45,7 +45,7 @@ const AnyPart: Schema.Codec<unknown, unknown> = Schema.Union([
   Schema.Array(Schema.suspend(() => AnyPart))
 ])
 
-/** A stored key says its own type, so it needs no schema. */
+/** The JSON of a key. An encoded key includes the types of its parts, so it can be decoded without a Schema. */
 export const PartJson = JsonCodec.of(AnyPart)
 
 /** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
@@ -108,7 +108,10 @@ const counterLayout = (base: Collection<any>): Layout => {
   }
 }
 
-/** A counter that expires has a second line. These come last, or the eviction could run before the count is there. */
+/**
+ * A counter that expires has a second line, with its expiry time. These lines come after all counts. Otherwise the
+ * eviction of an expired counter could run before its count is imported, and that count would then stay.
+ */
 const countersLayout = (cells: CounterCells): Layout => {
   const { base, periods } = cells
   const countOf = keysOf(base)
@@ -163,7 +166,7 @@ const bytesLayout = (base: Collection<any>): Layout => {
             bytes: base.codec!.decode(value, key)
           },
     write: (tx, line) => {
-      // Emptied bytes have a size of 0, and new ones have none.
+      // Even a size of 0 is written. It tells a `DBytes` that was emptied from one that was never written.
       if ("size" in line) return tx.set(size, fromCounter(line["size"]))
       const { bytes, offset, schema } = line
       const cellKey = base.items + encodePart(offset / blockBytes)
@@ -174,8 +177,9 @@ const bytesLayout = (base: Collection<any>): Layout => {
 }
 
 /**
- * One line for each field of a `DStruct`, or each leaf of a `DDoc`. The line with an empty path stands for the marker of
- * the object (`Parts.ts`). It says that a `DDoc` has no initial value any more, and up to which schema it is migrated.
+ * One line for each field of a `DStruct`, or each leaf of a `DDoc`. A line with an empty path stands for the object's
+ * *marker* cell (`Parts.ts`). That cell says that a `DDoc` no longer has its initial value, and up to which schema the
+ * object is migrated.
  */
 const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout => {
   const marker = markerOf(base)
@@ -204,7 +208,7 @@ const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout =>
   }
 }
 
-/** Items that are being processed are due at once, as if their process had ended. */
+/** Items that are in flight are exported as due at once, as if the process that has taken them had ended. */
 const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
   const schema = Schema.Struct({
     value,

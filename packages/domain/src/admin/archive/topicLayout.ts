@@ -53,7 +53,8 @@ const makeArrange = (): NonNullable<Layout["arrange"]> => {
     const out: Array<Line> = []
     for (const positioned of lines as ReadonlyArray<PositionedLine>) {
       if (positioned.kind === "expired") {
-        // An import lets a subscription that has missed something begin at the first message.
+        // Only what has expired before the first message counts as missed. An import puts a subscription with
+        // `hasMissed` before the first message, so a later one would make it read messages again.
         if (!hasMessages) expired = positioned.cursor
       } else if (positioned.kind === "subscription") subscriptions.push(positioned)
       else {

@@ -36,7 +36,7 @@ export interface Summary {
   readonly version: Version
   /** When the store had that version, in milliseconds since 1970. */
   readonly takenMillis: number
-  /** One for each cell, and one more each time that a cell changed after the backup had passed it. */
+  /** The number of records: one for each cell, and one more each time that a cell changed after it was copied. */
   readonly records: number
   readonly bytes: number
   /** Identifies the backup: 64 hexadecimal digits. */
@@ -59,8 +59,8 @@ export interface Options<Id> {
 
 export interface BackupOptions<Id> extends Options<Id> {
   /**
-   * If the store has moved, copies what its old place had at the move, and does not follow. That lacks all later commits,
-   * so use it only if the new place is lost.
+   * For a store that has moved: backs up its old place, as it was at the move, instead of following the store. That
+   * backup lacks all later commits, so use it only if the new place is lost.
    */
   readonly force?: boolean | undefined
 }
@@ -170,10 +170,12 @@ export const verify = <E, R>(
  * (`LimitExceeded`), if you may not write the whole store (`Denied`), or if the store is not empty and `replace` is not
  * set (`InvalidInput`). A store that has moved away from its address fails with `InvalidInput`, too.
  *
- * From then on until the end, all operations on collections fail with `Unavailable`, and all sessions and locks of the
- * store are lost. If the restore fails or is killed, the store stays so until you run it again. Afterwards the store is
- * in a new epoch, and processes go on without a restart. What processes held in the backup is released as if they had
- * died. Returns a summary of the backup.
+ * Once these checks have passed, and until the restore ends, all operations on collections fail with `Unavailable`. All
+ * sessions and locks of the store are lost. If the restore fails or is killed, the store stays unusable until you run
+ * it again.
+ *
+ * Afterwards the store is in a new epoch, and processes go on without a restart. Locks and items that processes held at
+ * the time of the backup are released, as if these processes had died. Returns a summary of the backup.
  *
  * - Errors: those above, and those of `backup`. `Unavailable` if it can't finish, or another restore has begun.
  * - Conflicts: it stops all other use of the store.
@@ -209,6 +211,7 @@ export const restore = <E, R, Id = Store>(
     return summary
   }).pipe(
     (self) => Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)),
+    // The restore ends all sessions, so its transactions must not check the locks that the caller may hold.
     Effect.provideService(Fences, [])
   )
 

@@ -47,7 +47,7 @@ const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restore
 /** Whether a key belongs into a backup. */
 export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key.startsWith(prefix))
 
-/** Returns the key that a record is written to at first. */
+/** Returns the key under which step 4 writes a record. For a cleanup action that is its staged key. */
 export const stagedKey = (key: Key): Key => (key.startsWith(prefixes.cleanup) ? restoreMarker + key : key)
 
 const keysBelow = (start: Key): Range => ({ start, end: prefixEnd(start) })
@@ -61,7 +61,10 @@ const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
 /** The range of the staged cleanup actions. */
 export const staged: Range = { start: successor(restoreMarker), end: prefixEnd(restoreMarker) }
 
-/** A restore must not erase the record of who changed the store. The server also goes on writing it. */
+/**
+ * The keys of the audit log, which a restore does not delete. It must not erase the record of who has changed the
+ * store, and a server goes on writing that log during the restore.
+ */
 const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(auditLog)]
 
 /**
@@ -74,7 +77,10 @@ export const deletedRanges = [
   ...allKeysExcept([restoreMarker, moves, ...auditPrefixes])
 ]
 
-/** A store is empty if it has no cell here. Idle processes and servers write the others. */
+/**
+ * A store counts as empty if it has no cell in these ranges. The other keys are written by idle processes and servers,
+ * too.
+ */
 export const dataRanges = allKeysExcept([
   moves,
   restoreMarker,
@@ -128,7 +134,7 @@ export const inSteps = <R>(
       () => Effect.andThen(writeOrSplit(group.slice(0, half)), writeOrSplit(group.slice(half)))
     )
   }
-  // A server may add its audit record to each request.
+  // A group uses only half of each limit, because a server may add an audit record to each request.
   const groups = inGroups(records, Math.min(maxStepBytes, requestBytes / 2), Math.min(maxStepCells, requestWrites / 2))
   return Effect.forEach(groups, writeOrSplit, { discard: true })
 }
@@ -152,7 +158,10 @@ export class Restorer {
     return Operation.make(this.store, "restore.check", (tx) => void this.checkIn(tx, replace))
   }
 
-  /** Returns whether an earlier restore has not ended. Its data need no protection. */
+  /**
+   * Throws unless the store may be restored. Returns whether an earlier restore is unfinished. What that one has
+   * written may be overwritten even without `replace`.
+   */
   private checkIn(tx: TxView, replace: boolean): boolean {
     if (this.engine.backend.raiseEpoch === undefined) throw withoutEpochs()
     const isUsed = hasData(tx)
@@ -194,8 +203,9 @@ export class Restorer {
   }
 
   /**
-   * Returns the record of which store this place holds after the restore. An empty store becomes the store of the
-   * backup. Any other keeps its identity, as when staging gets the data of production.
+   * Returns the record that says which store this place holds after the restore. An empty store takes the identity of
+   * the backup's store. A store with data keeps its own identity. For example, a staging store stays the staging store
+   * when it gets a backup of production.
    */
   private originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
     const value = tx.get(originKey)

@@ -8,8 +8,8 @@
  * The store's `scan` would keep the version of its first page instead, and need memory for all changes to keys that it
  * has not reached. This module needs memory only for the changes during one page, however long the backup takes.
  *
- * Rows of the inbox appear without a commit, so no change would add one to a page that was read. They are read last, and
- * the version of that read is the version of the backup.
+ * SQL adds rows to the inbox without a commit, so the change stream does not report them. A row that is added after its
+ * page was read would be missed. So the inbox is read last, and the version of that read is the version of the backup.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -36,11 +36,11 @@ import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
 
 export const allKeys = { start: "", end: prefixEnd("") }
 
-/** Pages begin short. They grow to `maxPageCells` while they have fewer than `pageBytes` bytes. */
+/** The first page is small. Later ones grow up to `maxPageCells` cells, as long as they stay below `pageBytes`. */
 const maxPageCells = 512
 const pageBytes = 1024 * 1024
 
-/** Most bytes of changes that wait to be written. Then the change stream waits. */
+/** The most bytes of changes that wait to be written. Beyond that, the change stream is not read on. */
 const maxBufferedBytes = 16 * 1024 * 1024
 
 /** What a buffered change costs besides its key and value, in bytes. */
@@ -81,7 +81,7 @@ export class ChangeBuffer {
     )
   }
 
-  /** Accepts no further change until `last` is known, and none after that version. */
+  /** Makes the buffer end at the version that `last` returns. Until that version is known, it takes no more changes. */
   endAt(last: Effect.Effect<Version>): void {
     this.last = last
   }
@@ -130,7 +130,10 @@ export interface Page {
   readonly version: Version
 }
 
-/** The records so far give all keys before `from` as of `version`. `page` was read, but its changes have not all come. */
+/**
+ * How far the copy is. The records so far give all keys before `from` as of `version`. `page` is set if the next page
+ * was read already, but the change stream has not reached its version yet.
+ */
 interface Position {
   readonly from: Key
   readonly version: Version

@@ -29,7 +29,10 @@ export interface Failing {
   readonly worst: { readonly id: string; readonly failures: number } | undefined
 }
 
-/** Reads two cells, however many jobs there are. Workers change them all the time, so they stay out of the read set. */
+/**
+ * Counts the failing jobs, by reading two cells. Workers change these cells all the time, so they are only peeked at:
+ * they stay out of the read set, and cause no conflict.
+ */
 export const failing = (queue: string): Effect.Effect<Failing, StoreError, Store> =>
   Operation.make(Store, "inspect.failing", (tx) => {
     const cells = new JobCells(queue)
@@ -92,10 +95,15 @@ export interface Sample {
   readonly pausedGroups: ReadonlyArray<string>
 }
 
-/** Most jobs of each list in a sample, and most *slots*. A slot is the cell of a job that its group admits to run. */
+/**
+ * The most jobs of each list in a sample, and the most *slots* that it reads. A slot is a cell that a group has for
+ * each job that it lets run.
+ */
 const sampled = { jobs: 50, slots: 2_048 }
 
-/** Costs one round trip, and two more for a queue with schedules or failing jobs. */
+/**
+ * Returns a sample of a queue's jobs. Costs one round trip, and two more for a queue with schedules or failing jobs.
+ */
 export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> =>
   Operation.make(Store, "inspect.sample", (tx) => {
     const cells = new JobCells(queue)

@@ -23,7 +23,7 @@ import * as Records from "../../schema/SchemaRecords.ts"
 import { Store } from "../../store/Store.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 
-/** An index as its cells have it. Only the application can tell whether a cell still fits its entry. */
+/** An index of a map, as it is stored. Only the application can tell whether a cell still fits its entry. */
 export interface Index {
   readonly name: string
   readonly isUnique: boolean
@@ -126,8 +126,9 @@ const isBehind = (collection: string, label: string): StoreError =>
   )
 
 /**
- * Returns whether only a migration can bring an entry to the Schema of the handle. Writing it under that Schema would
- * skip the migration, even if the value fits: a price in euros would count as one in cents.
+ * Returns whether the stored value of an entry needs a migration to reach the Schema of the handle. A tool must not
+ * write such an entry back under that Schema, even if the value fits it, because that would skip the migration. For
+ * example, a price in euros would then count as a price in cents.
  */
 export const needsMigration = (map: object, key: unknown): Effect.Effect<boolean, StoreError, Store> => {
   const { base, entryKey } = partsOf(map)

@@ -21,7 +21,7 @@ export interface Process {
   readonly leaseMillis: number | undefined
 }
 
-/** Returns all sessions. Reads one cell for each, as every process does four times in a lease. */
+/** Returns all sessions. Reads one cell for each. Every process makes the same read four times in each lease. */
 export const sessions: Effect.Effect<ReadonlyArray<Process>, StoreError, Store> = Operation.make(
   Store,
   "inspect.sessions",
@@ -57,7 +57,10 @@ export const holdingsOf = (
   })
 
 export interface LockRequest {
-  /** Whether `tree` is a tree of locks. Otherwise it is `semaphore` or `lock with modes`, and `path` has its name. */
+  /**
+   * Whether `tree` names a tree of locks. Otherwise `tree` is the text `semaphore` or `lock with modes`, and `path` has
+   * the name of that semaphore or lock.
+   */
   readonly isTree: boolean
   readonly tree: string
   readonly path: ReadonlyArray<Part>

@@ -56,8 +56,8 @@ export interface Lag {
 }
 
 /**
- * Returns the lag of the `maxSubscriptions` that are farthest behind, by name. Reads one cell for each subscription, and up
- * to `maxUnread` messages for each that it returns.
+ * Returns the lag of the subscriptions that are farthest behind, at most `maxSubscriptions`, in the order of their
+ * names. Reads one cell for each subscription of the topic, and up to `maxUnread` messages for each that it returns.
  */
 export const lags = (
   topic: object,

@@ -4,11 +4,13 @@
  *
  * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
  *
- * A new optional field takes one deploy, and nothing from this module. An older version reads such a value without the
- * field, and can overwrite or remove it. If it writes the value back unchanged, under any key of that collection, the
- * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`,
- * `getAndSet`, a `set` of a key that the same transaction has read, and a transaction that moves the value.
- * A `set` in another transaction is an overwrite.
+ * Adding an optional field takes one deploy, and nothing from this module. An older release reads such a value without
+ * the new field. It can overwrite or remove the value. If it writes the value back unchanged, under any key of that
+ * collection, the field stays.
+ *
+ * If the older release tries an update that would lose the field, that fails with `Undecodable`. Updates are `modify`
+ * and its like, `compareAndSet`, `getAndSet`, a `set` of a key that the same transaction has read, and a transaction
+ * that moves the value. A `set` of a key that another transaction has read counts as an overwrite.
  *
  * For any other change of a Schema:
  * 1. Give the collection a `migration`, and deploy. Old values are converted when they are read.
@@ -63,8 +65,9 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
   /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
   readonly valuesPerStep?: number | undefined
   /**
-   * Only prepares the store for this release, while another one serves: builds indexes, retires Schemas, and lets a
-   * release with a `migrationBack` write again. It converts no value, and fences off no process.
+   * Only prepares the store for this release, while another release is still serving. It builds the indexes, and
+   * retires the Schemas that no value needs. If this release has a `migrationBack` and was fenced off earlier, it may
+   * then write again. It converts no value, and fences off no process.
    */
   readonly ahead?: boolean | undefined
 }
@@ -83,21 +86,23 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
  * drops the indexes that were built for the old Schema.
  *
- * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses as long as the
- * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
- * what is done.
+ * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses for as long as the step
+ * took. If a step conflicts with another writer, the step gives way. You can interrupt it, kill it, or run it in
+ * several processes. The next call skips what is done.
  *
  * **It fences off old processes.** Once it has converted the values that it found, every write under a Schema that needs a
  * migration fails with `SchemaMismatch`, also in processes that start later. So stop these processes first. A process
  * whose values need no migration goes on.
  *
- * **It retires each Schema that no value needs**, such as that of a release with a typo, so later releases need not fit it.
- * If all values of such a Schema also fit this one, they are rewritten for that. A process that still writes under a retired
- * Schema registers it anew, or fails with `SchemaMismatch` if it does not fit the Schemas that came since.
+ * **It retires each Schema that no value needs**, such as that of a release with a typo. Later releases need not be
+ * compatible with a retired Schema. If all values of some Schema also fit the current one, they are rewritten under the
+ * current one, so that their Schema can be retired. A process that still writes under a retired Schema registers it
+ * anew, or fails with `SchemaMismatch` if it does not fit the Schemas that came since.
  *
- * **An empty collection needs no migration.** It gets any Schema of values and keys, also an earlier one, and processes
- * that have it open are fenced off. A pause, limits, subscriptions and used ids stay. Kept jobs and schedules count as values, and so
- * do more than 10,000 used ids. Merely opening a collection never does this, because queues are often empty during a deploy.
+ * **An empty collection needs no migration.** `migrate` then gives it the Schemas of your handle for its values and
+ * keys, whatever it had before, and fences off the processes that have it open. A pause, limits, subscriptions and used
+ * ids stay. A job queue is not empty while it keeps jobs or schedules, or more than 10,000 used ids. Merely opening a
+ * collection never replaces its Schema, because queues are often empty during a deploy.
  *
  * Errors, after which you keep the migrations and call it again:
  * - `SchemaMismatch`: a migration is missing or does not match, and no value was written. Or an index's `of` gives other
@@ -141,7 +146,8 @@ export const migrate = <C extends Named, E = never, R = never>(
     const base = yield* baseOf(collection)
     const steps = Effect.gen(function* () {
       const inbox = catchUpOf(collection)?.inbox
-      // The queue may not open yet. The jobs of `toSql` become old values, so that it does not count as empty.
+      // Moves the jobs that SQL has added into the queue first. They then count as old values, and the queue does not
+      // look empty. The untyped inbox is used, because the queue may not open with its new Schema yet.
       if (inbox !== undefined) yield* despiteOutages(base.store, inbox.untyped(base.name).catchUp())
       if (!ahead) yield* replaceIfEmpty(base)
       const parts = [base, ...base.parts]
@@ -155,6 +161,7 @@ export const migrate = <C extends Named, E = never, R = never>(
       if (indexes !== undefined) yield* ahead ? indexes.buildAhead : indexes.prepare
       if (ahead) return done
       for (const part of parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
+      // Tries again the rows that were refused earlier, which the new Schema may accept. Then relays the new ones.
       if (inbox !== undefined)
         yield* despiteOutages(base.store, Effect.andThen(inbox.catchUp("refused"), inbox.catchUp()))
       if (indexes === undefined) return done
@@ -325,8 +332,9 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
 
 /**
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
- * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. A bad entry stops only the
- * release that brings its Schema or index. A restart or a rollback logs the entry, and goes on.
+ * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. An entry that does not fit a
+ * Schema or an index stops only the release that introduces that Schema or index. After a restart or a rollback, the
+ * Layer logs the entry, and goes on.
  *
  * It then waits until the indexes and totals of its maps are built, and logs the progress. If a build meets a duplicate or an
  * entry that it can't index, the Layer fails, too. It rewrites no value and fences off no process, so you can also use it to
@@ -351,7 +359,8 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
         const indexes = Description.of(map)?.indexUpkeep
         if (indexes === undefined || found.some(stopsStart)) continue
         if (!(yield* indexes.untilReady)) continue
-        // The indexes now have all entries, and records of their flaws. So this check needs no pass to find those.
+        // The build has gone through all entries, and has recorded those that it could not index. So this second check
+        // finds them without another pass over the entries.
         const after = yield* findAll<never, never>([map], { maxIndexEntries: 0 })
         found = [
           ...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true),

@@ -40,7 +40,11 @@ export interface DropProgress {
 /** Most cells that one transaction removes. */
 const cellsPerStep = 512
 
-/** Marks the collection. Returns the revision of the drop, which is an earlier one if there is nothing to drop. */
+/**
+ * The first step: marks the collection as being dropped. Returns the revision in which the drop has begun. If there is
+ * nothing to drop, that is the revision of the last drop, or 0. A reset passes `isFencing: false`, so that other
+ * processes can go on.
+ */
 const begin = (
   tx: TxView,
   name: string,
@@ -53,7 +57,8 @@ const begin = (
   const revision = raiseRevision(tx, name)
   const droppedIn = isFencing ? revision : history.droppedIn
   writeHistory(tx, name, { ...history, isDropping: true, droppedIn, ...(!isFencing && { isReset: true }) })
-  // Index cells go before their entries. A process that has the map open must not trust what is left of them.
+  // Deletes the list of the map's indexes at once. The later steps delete index cells before their entries, so a
+  // process that has the map open must not trust what is left of an index.
   tx.delete(generationsKey(encode([name, null])))
   tx.delete(retentionKey(name))
   return { existed: true, droppedIn }
@@ -109,7 +114,8 @@ export const dropInSteps = <E, R>(
       const { movedTo } = engine.backend.capabilities
       const hasInboxRows = () => tx.range({ ...InboxCells.cellsOf(name), limit: 1 }).length > 0
       const begun = begin(tx, name)
-      // An application may drop a collection at each start. If nothing is left of it, that must also work after a move.
+      // After a move, a drop is refused only if it would remove something. An application may drop an old collection at
+      // each start, and that must go on working.
       if (movedTo !== undefined && (begun.existed || hasInboxRows())) throw movedAway(movedTo)
       return begun
     })

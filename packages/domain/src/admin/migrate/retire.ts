@@ -2,12 +2,13 @@
  * A step of `Migrations.migrate`: retires the schemas that no value needs, such as that of a release with a typo. A new
  * release must fit every schema in the store, except the *retired* ones.
  *
- * A value does not need its schema if this process sees all of it, as when it lacks the misspelt field. Such a value only
- * gets this process's schema number. If one value needs a schema, all values of that schema stay as they are.
+ * A value does not need its schema if this process's Schema can read all of it, for example because the value lacks the
+ * misspelt field. Such a value is only *renumbered*: it gets the number of this process's schema. If any value needs a
+ * schema, all values of that schema stay as they are.
  *
- * No process is fenced off. The schemas are marked as `retiring` in a new revision, so a process that still writes under
- * one opens the collection again, and its write removes the mark. A schema is retired if a later scan finds no value of it,
- * and it still has the mark.
+ * No process is fenced off. Instead, the schemas are marked as `retiring`, and the collection gets a new revision. That
+ * makes all processes open the collection again. If one of them still writes under a marked schema, its write removes
+ * the mark. A schema is retired if a last scan finds no value of it, and it still has the mark.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -77,8 +78,12 @@ export class Retirement {
   }
 
   /**
-   * Forgets that later releases have read this Schema's values through a migration. After a rollback, that record would refuse
-   * a release that makes their new field optional. The record stays if nothing else shows that the values need the migration.
+   * The history records when a later release has read the values of this process's Schema through a migration
+   * (`readThrough`). This removes these records. After a rollback to this Schema, they would refuse a next release that
+   * makes the new field optional, and so needs no migration.
+   *
+   * A record stays if the old values also fit the later Schema as they are. It is then the only sign that they need the
+   * migration.
    */
   private forgetReaders(tx: TxView): void {
     const { registration } = this.base
@@ -104,7 +109,7 @@ export class Retirement {
     )
   }
 
-  /** Returns those of some values that may get this process's schema number. */
+  /** Returns those of the items that can be renumbered, because this process's Schema reads all of their value. */
   private movable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
     if (this.base.registration.fenceIn(tx.store).refusal !== undefined) return []
     const shared = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
@@ -117,8 +122,8 @@ export class Retirement {
     const found = this.base.operation("migrate", (tx) => new Set(this.movable(tx, items)), this.opening)
     return Effect.map(found, (movable) => {
       for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.tagIn(item))) {
-        // A value needs a schema that this release does not fit. So this release can't use the collection, and must
-        // retire nothing.
+        // A value needs a schema with which this release is incompatible. So this release can't use the collection at
+        // all, and must not retire any schema.
         if (this.unneeded.get(tag)?.isBlocking === true) this.unneeded.clear()
         this.unneeded.delete(tag)
       }
@@ -129,7 +134,10 @@ export class Retirement {
     return Array.from(this.unneeded.values(), ({ record }) => record.number)
   }
 
-  /** Returns the revision that begins. The marks of another call of `migrate` stay, so that both can finish. */
+  /**
+   * Marks the unneeded schemas as `retiring`, and returns the new revision. The marks that another call of `migrate`
+   * has set stay as they are, so that both calls can finish.
+   */
   private mark(tx: TxView): number {
     const { name, registration } = this.base
     const { history } = registration.readStored(tx)
@@ -163,9 +171,11 @@ export class Retirement {
     })
     const items = this.movable(tx, current)
     const own = new Set(keys)
+    // These values are read only once, so they should not stay in the read cache.
     evictAtEnd(tx, (key) => own.has(key))
     if (items.length === 0) return 0
     this.base.prepareRewrite(tx, items)()
+    // Tells change streams that this commit is a step of `migrate`.
     tx.add(this.base.migratedKey, 1)
     return items.length
   }
@@ -186,8 +196,9 @@ export class Retirement {
   }
 
   /**
-   * Retires the unneeded schemas that have kept their mark since `revision`. A later mark is another call's. A process
-   * may have written under that schema after this call's scan, so the schema stays.
+   * Retires the unneeded schemas whose mark is from `revision` or earlier. If a mark is newer, a write has removed the
+   * first one, and another call of `migrate` has set it again. That write may have come after this call's scan, so the
+   * schema stays.
    */
   private retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.base

@@ -2,11 +2,13 @@
  * The main step of `Migrations.migrate`: rewrites the old values of a collection while other processes use it. A value
  * is old if it needs a migration.
  *
- * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
- * and rewrites all from there to the end. Then it fences off the processes that would write old values. Until then,
- * these processes may have written to keys that it had passed. An item that returns to its queue also moves to such a
- * key. So it looks again, until the whole collection has no old value at one version. Then it *retires* the old
- * schemas: later releases need not fit them.
+ * It keeps no state in the store: the schema number of a value says whether it is done. It looks for the first old
+ * value, and rewrites all from there to the end. Then it fences off the processes that would write old values.
+ *
+ * One pass is not enough. Before the fence, such processes may have written old values to keys that the pass had left
+ * behind. An item that returns to its queue can also move to such a key. So it looks again, until it finds no old value
+ * in the whole collection at one version. Then it *retires* the old schemas: later releases need not be compatible with
+ * them.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -52,8 +54,9 @@ const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Limi
 const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
 
 /**
- * Lets a Schema write again that an earlier `migrate` has fenced off, if this process converts the current values back.
- * Fails with `SchemaMismatch` if the process does not fit the store.
+ * For a rollback: lets this process's Schema write again after an earlier `migrate` has fenced it off. That needs a
+ * `migrationBack`, which converts the current values back. Fails with `SchemaMismatch` if the process does not fit the
+ * store.
  */
 export const liftFence = (base: Collection<any>): Effect.Effect<void, StoreError, any> => {
   const { registration, values } = base
@@ -98,7 +101,8 @@ export class Rewriter<E, R> {
   }
 
   private operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
-    // The indexes of a map have an opening of their own, which must come before any write.
+    // A map with indexes has its own way to open, which also prepares the indexes, and must come before any write. Any
+    // other collection is opened for a migration.
     const { opening, registration } = this.base
     return this.base.operation("migrate", run, opening === registration ? this.opening : opening)
   }
@@ -116,8 +120,9 @@ export class Rewriter<E, R> {
           yield* this.rewriteFrom(first.value)
           if (this.failures.size > 0) return yield* this.failed()
         }
-        // The fence comes after the first pass, so that a migration which fails for some values stops no process. Only
-        // a pass that began behind the fence proves that no old value is left.
+        // The fence is set only after the first pass, so that a migration which fails for some values stops no process.
+        // A pass proves that no old value is left only if the fence was in place when the pass began. `wasOpen` says
+        // that it was not.
         const wasOpen = (yield* this.operation((tx) => this.fenceOff(tx))) || (pass === 1 && begun.toFence.length > 0)
         if (Option.isNone(first) && !wasOpen) break
       }
@@ -133,8 +138,9 @@ export class Rewriter<E, R> {
   }
 
   /**
-   * Returns the schemas to retire, or `undefined` if there can be no old values. A schema that is retired already is
-   * not among them. If that schema is in use again at the end, an old process has started meanwhile.
+   * Returns the schemas to retire at the end, or `undefined` if there can be no old values. A schema that is retired
+   * already is left out. If such a schema is in use again by the end, an old process has started meanwhile, and the
+   * schema must not be retired a second time.
    */
   private begin(tx: TxView): ReadonlyArray<number> | undefined {
     const { history, records } = this.base.registration.readStored(tx)
@@ -149,7 +155,10 @@ export class Rewriter<E, R> {
     return numbers
   }
 
-  /** Whether the values of a schema have a migration, which may be one back, or lack theirs. */
+  /**
+   * Whether the values of a schema are old: this process has a migration for them (also a `migrationBack`), or it can't
+   * read them although their schema is older than its own.
+   */
   private isOldSchema(tx: TxView, number: number): boolean {
     const reading = this.base.values.readingOf(tx, number)
     return reading?.how === "migrate" || (reading?.how === "refuse" && !reading.isNewer)
@@ -215,7 +224,8 @@ export class Rewriter<E, R> {
         Stream.flattenIterable,
         Stream.runHead
       )
-      // An old value may have moved to a new place before the scan began.
+      // The ranges that hold values can grow. If one was added just before the scan began, an old value may have moved
+      // there, so scan again.
       return Option.isNone(first) && (yield* spansOf(this.base)).length > spans.length
         ? yield* this.findFirstOld
         : first
@@ -281,9 +291,11 @@ export class Rewriter<E, R> {
       return value !== undefined && this.isOld.get(places.tagIn({ key, value })) === true ? [{ key, value }] : []
     })
     const own = new Set(keys)
+    // These values are read only once, so they should not stay in the read cache.
     evictAtEnd(tx, (key) => own.has(key))
     if (old.length === 0) return 0
     this.base.prepareRewrite(tx, old)()
+    // Tells change streams that this commit is a step of `migrate`.
     tx.add(this.base.migratedKey, 1)
     return old.length
   }

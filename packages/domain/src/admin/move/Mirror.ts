@@ -24,7 +24,7 @@ import type { Target } from "./Target.ts"
 /** Pages that are read while earlier ones are written. */
 const pagesAhead = 4
 
-/** Time between two steps of a mirror that only keeps up, in milliseconds. */
+/** Time between two rounds of copying while the mover waits for something else (`during`), in milliseconds. */
 const keepUpMillis = 100
 
 /** Prefixes that are not copied: the state of moves and restores, and priority cells. They concern only one place. */
@@ -41,7 +41,7 @@ const isSame = (a: Uint8Array | undefined, b: Uint8Array): boolean => {
   return true
 }
 
-/** The errors of `copyStore` speak of a backup. */
+/** Rewords the errors of `copyStore`, which speak of a backup, for a move. */
 const reworded = (error: StoreError): StoreError => {
   if (error !== fellBehind) return error === newEpoch ? overtaken() : error
   return unavailable(
@@ -115,7 +115,10 @@ export class Mirror {
     }).pipe(Effect.scoped)
   }
 
-  /** Copies the rows that SQL has added, which are in no change stream. Later changes bring each page up to date. */
+  /**
+   * Copies the rows of the inbox, which SQL adds without a commit, so that no change stream reports them. After each
+   * page, it also copies the commits up to that page's version, which may have deleted some of these rows.
+   */
   get copyInbox(): Effect.Effect<void, StoreError> {
     return this.forEachPage(InboxCells.all, ({ records, version }) =>
       Effect.andThen(write(this.target, records), this.advanceTo(version))
@@ -137,7 +140,7 @@ export class Mirror {
       yield* forEachPage(this.target.backend, page, readBack, { firstCells: page.records.length + changed.size + 1 })
       for (const key of differing.keys()) {
         if (changed.has(key) || key.startsWith(InboxCells.all.start)) continue
-        // Another mover may have emptied the target.
+        // The cause may be that another mover has taken over and emptied the target. `confirm` then fails with that.
         yield* this.source.confirm
         const message = `The target of the move differs from the store at ${formatEntry(key)}. The store stays where it is. Check that nothing else writes to the target or evicts its keys, and run the move again`
         return yield* corrupt(message, { key: format(key) })

@@ -40,8 +40,8 @@ export interface Options<E, R> {
   /** The name by which processes find `to` in their `Places`. It is stored, so it must have no secret. */
   readonly name: string
   /**
-   * Moves the store although processes could not follow, it shares transactions with your SQL, a cell barely fits, or the
-   * target keeps nothing on a disk.
+   * Moves the store even in these cases: some processes could not open the target, the store shares transactions with
+   * your SQL, a cell barely fits the target's limits, or the target keeps nothing on a disk.
    */
   readonly force?: boolean | undefined
   /** Runs when a phase begins, and after each of its steps. The mover waits for it. */
@@ -56,7 +56,9 @@ export interface Summary {
   readonly pauseMillis: number
 }
 
-/** The fence goes up once the mover catches up in this time, in milliseconds, or after so many tries. */
+/**
+ * The mover stops the writers once a round of catching up takes at most `maxLagMillis`, or after `maxCatchUps` rounds.
+ */
 const maxLagMillis = 200
 const maxCatchUps = 20
 
@@ -133,7 +135,10 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
     return { cells: done.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedMillis) }
   }).pipe(Effect.scoped)
 
-/** Takes all steps up to the point of no return. Returns when the fence went up. */
+/**
+ * Takes all steps up to the point of no return, which is the commit that sets the state `moved`. Returns the time at
+ * which writers began to wait.
+ */
 const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const { begin, force, source, target } = mover
   // An earlier mover may have died with its fence up, so that writers wait. Taking over lifts that fence, so it comes
@@ -143,6 +148,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   yield* target.refuseIfInUse(source)
   yield* refuseUnfit(source.backend, target.backend, force, onChecked)
   if (source.fence === undefined) yield* Effect.andThen(source.confirm, source.takeOver(name))
+  // Checks again, because the checks above may have taken long. `claim` also relies on what this call has read.
   yield* target.refuseIfInUse(source)
   yield* target.claim(source)
   yield* source.enter("copying")
@@ -180,7 +186,10 @@ const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) 
   yield* mirror.copyInbox
 })
 
-/** Lets writers go on after a mover has given up. The reply to its last commit may be lost, so it reads the fence. */
+/**
+ * Lets writers go on after this mover has given up. It first reads the fence again, because the reply to its last
+ * commit may have been lost, and the store may have moved after all.
+ */
 const lift = (source: Source): Effect.Effect<void> =>
   Effect.flatMap(source.refresh, (fence) =>
     fence?.mover === source.mover && fence.state !== "moved" ? source.takeOver(fence.name) : Effect.void
@@ -215,7 +224,8 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
     return yield* invalidInput(
       `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that place as the target to finish the move, or as the source to move on. ${ifLost}`
     )
-  // The target has lost its last commits in a failover. The old place still has everything.
+  // The copy was complete before the state became `moved`. So the target has lost its last commits since, in a
+  // failover. The old place still has everything, so it is copied again.
   if (!claim.isComplete) {
     yield* target.claim(source)
     yield* copy(source, target, yield* begin("copy"))
@@ -251,7 +261,10 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
 export const cancel = <E, R>(options: {
   readonly from: Layer.Layer<Backend, E, R>
   readonly to?: Layer.Layer<Backend, E, R> | undefined
-  /** Cancels only a move to this name. After a cancel with a wrong `to`, no later one can delete the copy. */
+  /**
+   * Cancels the move only if it goes to the place of this name. That guards against a wrong `to`: after such a cancel,
+   * no later one could delete the real copy.
+   */
   readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>
   Effect.gen(function* () {

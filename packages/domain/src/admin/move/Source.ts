@@ -29,7 +29,7 @@ export class Source {
   /** The fence as this mover has last read or written it, and its version. */
   fence: Cells.Fence | undefined
   fenceVersion: Version = 0
-  /** The store's version at that time. It is the base of the next commit, which so fails in a new epoch. */
+  /** The store's version at that time. The next commit has it as its base, and so fails if a new epoch has begun. */
   version: Version = 0
   private readonly writer: DirectWriter
 
@@ -90,16 +90,19 @@ export class Source {
   }
 
   /**
-   * Makes the database's `add_job` follow the cell `sqlFence`, which closes the inbox. If the inbox is closed, waits
-   * for the SQL transactions that are open.
+   * Call it after the cell `sqlFence` was set or deleted. While that cell exists, the inbox is closed, and the SQL
+   * function `add_job` fails. This tells the database of the change. If the inbox is now closed, it also waits for the
+   * SQL transactions that are still open.
    */
   get tellSql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 
   /**
-   * Writes the next state of the move into the fence. Fails once a restore has begun: the marker of a restore is not
-   * copied, so the target would serve a half restored store.
+   * Writes the next state of the move into the fence. Fails once a restore of the old place has begun: the marker of
+   * that restore is not copied, so the target would serve a half restored store.
+   *
+   * `undoes` is set if the store returns to a place that it has left before. It names the mover of that earlier move.
    */
   enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
     return this.set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
@@ -109,7 +112,7 @@ export class Source {
     return this.commit([{ _tag: "Set", key: Cells.sqlFence, value: fromCounter(1) }])
   }
 
-  /** Removes the last trace of an idle move. */
+  /** Deletes the fence, which is all that is left of a cancelled move. */
   get forget(): Effect.Effect<void, StoreError> {
     return this.commit([{ _tag: "Delete", key: Cells.fence }])
   }

@@ -31,9 +31,12 @@ const inUse = (what: string): StoreError =>
 
 export class Target {
   readonly backend: Backend["Service"]
-  /** Precedes each write. Processes write within the limits of the old place until the fence. */
+  /**
+   * Runs before each write, and fails if a cell is too large for the target. The check before the copy is not enough,
+   * because processes go on writing within the limits of the old place.
+   */
   checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
-  /** If a store has left the inspected target, the mover that has taken it away. */
+  /** If the target is a place that a store has left, the mover of that earlier move. `inspect` sets it. */
   leftBy: string | undefined
   private readonly writer: DirectWriter
   private markerVersion: Version = 0
@@ -80,9 +83,9 @@ export class Target {
   }
 
   /**
-   * Takes the inspected target, and empties it. An older mover may get here late, and must not delete the copy of a
-   * newer one. So a mover confirms that it still owns the move (`Source.confirm`) between reading the marker and
-   * replacing it.
+   * Sets this mover's marker in the target, and empties the target. Call `inspect` first. A mover that has been
+   * replaced may get here late, and must not delete the copy of the newer one. So between reading the marker and
+   * replacing it, a mover confirms that it still owns the move (`Source.confirm`).
    */
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -92,7 +95,8 @@ export class Target {
       // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
       // could then use this target, so the mover checks again, and removes the marker itself.
       if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
-      // Each copied cell gets a version above all of the source. Otherwise a saved version could match a newer value.
+      // With the new epoch, each copied cell gets a higher version than any in the old place. Otherwise a version that
+      // a user has saved there could match a different value here.
       yield* this.raiseEpoch(Math.max(source.version, this.version))
       for (const range of deletedRanges) yield* this.clear(range)
     })
@@ -122,7 +126,8 @@ export class Target {
       forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
       Effect.flatMap(findStore(source.backend, [Cells.fence]), (found) => {
         const epoch = epochOf(this.version) + 1
-        // No version of the old place is higher, even in the epoch that the handover begins there.
+        // The target holds all commits of the store up to `upTo`. That is the last possible version before `epoch`, so
+        // it is above every version of the old place, even those of the epoch that the handover begins there.
         const upTo = makeVersion(epoch - 1, maxNumber)
         const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
         return this.mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
@@ -130,7 +135,10 @@ export class Target {
     )
   }
 
-  /** Lets processes in, in an epoch above that of the copy and that of `above`. So all copied sessions are outdated. */
+  /**
+   * Opens the target for processes, by removing the marker. It first begins an epoch above that of the copy and that of
+   * `above`, which ends all copied sessions.
+   */
   open(arrivals: ReadonlyArray<BackupRecord>, above: Version): Effect.Effect<void, StoreError> {
     return Effect.andThen(
       this.raiseEpoch(Math.max(above, this.markerVersion)),
@@ -164,7 +172,10 @@ export class Target {
     return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.version = version))
   }
 
-  /** With `Effect.gen`, V8 would keep the records until a full collection (findings/node-generator-closure.sh). */
+  /**
+   * Commits records, unless the marker or the fence has changed. It is not written with `Effect.gen`, because V8 would
+   * then keep the records alive until a full garbage collection (findings/node-generator-closure.sh).
+   */
   private readonly commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
     const reads = [
       { key: restoreMarker, version: this.markerVersion },

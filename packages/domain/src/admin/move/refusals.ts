@@ -26,10 +26,16 @@ type Service = Backend["Service"]
 const pollMillis = 100
 const maxWaitMillis = 10_000
 
-/** A process without a session hears of a move at its next commit. It gets at least this time, in milliseconds. */
+/**
+ * The shortest roll call (`awaitRollCall`), in milliseconds. A process without a session hears of a move only at its
+ * next commit, and gets this much time for that.
+ */
 const minRollCallMillis = 1_000
 
-/** A move begins one epoch for its copy, and one at the handover. By then it can't be cancelled. */
+/**
+ * A move needs two epochs: one for its copy, and one at the handover. Both are checked at the start, because at the
+ * handover it is too late to cancel.
+ */
 const epochsPerMove = 2
 
 const refusal = (problem: string, advice: string): StoreError =>
@@ -112,7 +118,7 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     .filter((name) => limits[name] < from.capabilities.limits[name])
     .map((name) => `${name} is ${limits[name]}`)
   if (smaller.length === 0) return
-  // Each kind of store has other defaults, so a smaller limit is a reason only if a cell does not fit.
+  // Each kind of store has other default limits. So a smaller limit is a reason to refuse only if a cell does not fit.
   const check = sizeCheck(from, to, force)
   yield* forEachPage(from, allKeys, ({ records }) => Effect.flatMap(check(records), () => onCells(records.length)))
   yield* Effect.logWarning(

@@ -26,7 +26,10 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 
 /** The cells of a store. */
 export interface Cells extends Pick<TxView, "get" | "set" | "add" | "delete"> {
-  /** Yields a range in key order. Meanwhile the caller may write to all keys but those that are still to come. */
+  /**
+   * Yields the cells of a range in key order. Meanwhile the caller may write to any key, except to those of the range
+   * that the scan has not reached yet.
+   */
   readonly scan: (start: Key, end: Key) => Iterable<Item>
 }
 
@@ -125,7 +128,7 @@ const counters: Rebuild = (collection) => {
   }
 }
 
-/** The positions of a list are consecutive, so later items move up. */
+/** Closes the gaps that lost items have left. The positions of a list must be consecutive, so later items move up. */
 const list: Rebuild = (collection) => {
   const { cells, items } = collection
   const [first] = collection.within(items)
@@ -141,7 +144,10 @@ const list: Rebuild = (collection) => {
   collection.setCounter(collection.meta("end"), end)
 }
 
-/** Bytes may end with zeros that have no block. So their size only grows. */
+/**
+ * Makes the size of a `DBytes` cover its last block. It never lowers the size, because the bytes may end with zeros
+ * that have no block.
+ */
 const bytes: Rebuild = (collection) => {
   let last: Item | undefined
   for (const item of collection.within(collection.items)) last = item
@@ -155,7 +161,10 @@ const bytes: Rebuild = (collection) => {
   collection.setCounter(lengthKey(collection.name), Math.max(end, (stored && toCounter(stored)) ?? 0))
 }
 
-/** Counts the items of a queue or a tuple space. Neither has cells in the sections of the other. */
+/**
+ * Counts the items of a queue or a tuple space. It adds up the cells of both kinds, which is right because neither kind
+ * has cells under the prefixes of the other.
+ */
 const queue: Rebuild = (collection) => {
   const inSection = (...parts: ReadonlyArray<string>) => collection.count(collection.index + encode(parts))
   const taken = inSection("inFlight") + inSection("dead")
@@ -212,21 +221,25 @@ const isConsecutive = (collection: Salvaged, position: number): boolean => {
   return true
 }
 
-/** Returns the kind of a collection that has a cell which no other kind writes. */
+/**
+ * For a collection whose Schema is lost: returns the repair for its kind, if it has a cell that only one kind writes.
+ */
 const provenKind = (collection: Salvaged): Rebuild | undefined => {
   const [period] = collection.within(collection.meta("period"))
   if (period !== undefined) return counters
   const [entry] = collection.within(collection.index)
   if (entry === undefined) return undefined
   if (entry.value.bytes[0] === codecBytes.job) return jobs
-  // An expiry index has two parts, and the sections of all other kinds begin with a string.
+  // Recognizes the index of a tuple space: its keys begin with a number, and end with a stamp. The keys of an expiry
+  // index also begin with a number, but have only two parts. Those of all other kinds begin with a string.
   const parts = decodeFrom(entry.key, collection.index.length)
   return parts.length > 2 && typeof parts[0] === "number" && Stamp.is(parts.at(-1)) ? tuples : undefined
 }
 
 /**
- * For a collection of unknown kind. Writes the counters of each kind, which the other kinds ignore. If a repair would
- * harm another kind, the counter gets a value that is no counter instead, and each use of it fails.
+ * Repairs a collection of unknown kind. It writes the counters of every kind, because each kind ignores those of the
+ * others. But some repairs are right for one kind, and would damage another. These are left out. Instead, the counter
+ * that depends on them gets `marker`, a value that is no counter, so that each use of it fails.
  */
 const everyKind: Rebuild = (collection) => {
   const { cells, index, items } = collection
@@ -234,14 +247,16 @@ const everyKind: Rebuild = (collection) => {
   for (const key of new JobCells(collection.name).counterKeys) cells.delete(key)
   for (const rebuild of [countEntries, queue, bytes]) rebuild(collection)
   for (const key of expiryKeys(collection)) {
-    // A key with a stamp may be that of a queue, which keeps items where a map has its expiry index.
+    // A map needs this cell in its expiry index. But if the key has a stamp, this may be a queue, which keeps items
+    // under that prefix. Then the cell is not written, and the size is made unusable instead.
     if (cells.get(key) === undefined)
       cells.set(decodeFrom(key, index.length).some(Stamp.is) ? collection.meta("size") : key, marker)
   }
   const [first] = collection.within(items)
   const [position] = first === undefined ? [0] : decodeFrom(first.key, items.length)
   if (typeof position !== "number") return
-  // The gaps of a list would have to close, but the keys of a map must stay.
+  // If the positions have gaps, a list would need its items moved, but a map with numbers as keys must keep them. So
+  // the bounds of the list are made unusable instead.
   if (isConsecutive(collection, position)) list(collection)
   else for (const bound of ["start", "end"]) cells.set(collection.meta(bound), marker)
 }
@@ -280,12 +295,13 @@ function* namesIn(cells: Cells): Generator<string> {
   }
 }
 
-/** Returns a sentence for each loss that the operator can't see from the lost keys. */
+/** Repairs all collections. Returns a sentence for each loss that the operator can't see from the lost keys. */
 export const rebuildDerived = (cells: Cells, hasLostCells: boolean): ReadonlyArray<string> =>
   [...namesIn(cells)].flatMap((name) => {
     const collection = new Salvaged(cells, name)
     const kind = collection.kind()
-    // A data structure of the user need not have a schema.
+    // If no cell was lost, a collection without a Schema never had one: it is a data structure of the user's own. It is
+    // left alone.
     if (kind !== undefined || hasLostCells) rebuilds.get(kind)?.(collection)
     return Array.from(collection.notes, (note) => `Collection ${JSON.stringify(name)} ${note}`)
   })

@@ -87,7 +87,9 @@ export class JointAttempt {
       if (this.lost !== undefined) return Effect.fail(this.lost)
       const committed = commit.usesStore
         ? commit.commit((request) => store.commitOn((call) => sender.commitWith(before, call), request))
-        : // The id needs a round trip of its own. Otherwise it would be lost together with the response to `COMMIT`.
+        : // The transaction has only SQL, so the store has no record of it. If the response to `COMMIT` gets lost,
+          // PostgreSQL can tell the outcome by its own id of the transaction (`sqlIds.ts`). That id is fetched first,
+          // in a round trip of its own, or else it would be lost together with that response.
           Effect.flatMap(
             store.sqlIdOn((sql) => sender.askId(before, sql)),
             (id) => commit.commitAlone(id, store.inTime("COMMIT", sender.commitAlone()))
