@@ -125,6 +125,7 @@ export const make = Effect.fnUntraced(function* (
   const node = yield* Effect.mapError(RaftNode.make({ ...nodeOptions, leaderClock: clock }), fromRaftError)
   // A node that is the only voter starts an election at once, instead of waiting for the election timeout.
   if (votersOf(node).length === 1) node.driver.hint({ _tag: "Campaign" })
+  // A read succeeds only once the cluster has a leader, so this waits for one.
   yield* whileOpening(node, options, node.read())
   // The read above can succeed on a node that was removed, because the leader goes on sending it the log for a short
   // time. So the membership needs a check of its own.

@@ -238,6 +238,7 @@ export class CacheInterest {
       const missed = asked === named ? unheard : this.outside(asked)
       for (let i = 0; i < missed.length; i++) missed[i]!.since = to
     }
+    // Estimates how many bytes the list of channels saves in a response, less its own length in the call.
     let spared = (to - from) * commitBytes
     if (commits.length > 0) spared += this.chargeKeys(heard, commits)
     for (let i = 0; i < heard.length; i++) {

@@ -279,6 +279,7 @@ export class ReadCache implements Backend.ReadCache {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
     const before = log.version
+    // The response does not list all commits since the cache's version, so nothing in the cache can be trusted.
     if (from > before) this.restart(from)
     if (missedUpTo > before) {
       const missed = commits.filter((commit) => log.version < commit.version && commit.version <= missedUpTo)

@@ -254,6 +254,7 @@ export class Committer {
         const { code, makeVisible } = await this.write(validated, body)
         const outcome = outcomeOf(code)
         if (outcome === "done") return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible }
+        // A full pool shows only as a missing response. So after the first one, ask whether the pool is full.
         if (outcome === "unknown" && ++unanswered === 1 && (await cluster.isFull().catch(() => false)))
           throw new PoolFull()
         if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)

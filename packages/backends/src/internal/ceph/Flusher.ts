@@ -145,6 +145,8 @@ export class Flusher {
       // If `mark.since` is still ahead of the log, the log was restored from an older copy. The row numbers in the mark
       // then mean other rows than those of this log, so the flush stops.
       if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return false
+      // The shard may be too large now. Or, if it has got only deletions, it may be empty. The first shard is never
+      // dropped.
       if (this.isLarge(writer) || (i > 0 && part.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }

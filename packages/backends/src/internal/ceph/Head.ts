@@ -74,6 +74,7 @@ export class HeadObject {
       for (const [i, [name, value]] of found.entries.entries()) {
         if (name === headName) {
           const head = decodeHead(value)
+          // The entry after the head, if there is one, names the process that has the writer lease.
           this.lease.notice(head, found.entries[i + 1]?.[1])
           return { from, rows, head }
         }

@@ -211,6 +211,7 @@ export class LocalState implements Apply.View {
     for (const row of next) this.applyRow(row)
     this.foreignRows += next.length
     this.setHead(head)
+    // The last row is safe only if the read has waited for incomplete writes. All rows before it are safe anyway.
     this.markSafe(isSafe ? head.seq : head.seq - 1)
     return true
   }
@@ -218,6 +219,8 @@ export class LocalState implements Apply.View {
   /** Replaces all that this process knows by a complete log. Notices if that log lacks commits that it has seen. */
   loadLog({ head, rows }: Rows): void {
     const first = rows[0]!
+    // The new log continues the known one if it has this process's last row, with the same tag. If that row is too old
+    // to be in the log, only the versions can be compared.
     const known = rows.find(({ seq }) => seq === this.seq)
     const isContinued = this.seq < first.seq ? head.version >= this.version : known?.tag === this.head.tag
     if (this.loadCount > 0 && !(isContinued && head.place === this.head.place)) {

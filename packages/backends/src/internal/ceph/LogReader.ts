@@ -237,6 +237,7 @@ export class LogReader {
           if (localState.version !== version) this.wake()
           return
         }
+        // The rows don't continue those that this process knows, or the store is gone.
         await this.reloads.run()
       }
     }

@@ -38,6 +38,7 @@ export class ShardWriter {
     const found = await cluster.read(object, [{ names: [markName] }], locking.wait)
     if (typeof found !== "number")
       return new ShardWriter(cluster, object, found[0]!.entries[0]?.[1] ?? new Uint8Array())
+    // A shard that does not exist yet gets an empty mark. Its first write creates it.
     return outcomeOf(found) === "refused" ? new ShardWriter(cluster, object, new Uint8Array()) : undefined
   }
 

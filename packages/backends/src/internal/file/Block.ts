@@ -99,6 +99,7 @@ export class Block {
       // one, so its key and its head are written again. The rest of the block is copied.
       const shared = from.varint()
       const rest = from.varint()
+      // After an insert, the next key may share more bytes with the new key than with its old predecessor.
       const gained = isFound ? 0 : sharedAfter - shared
       writer.varint(shared + gained)
       writer.varint(rest - gained)

@@ -118,6 +118,7 @@ export class BlockCache {
   private insert(cached: Cached): void {
     const { end, start } = cached.block
     this.ageIfFull()
+    // Removes the young blocks whose ranges overlap that of the new one.
     for (let other; (other = this.young.before(end)) !== undefined && other.block.end > start;) this.removeYoung(other)
     this.young.insert(start, cached)
     this.youngBytes += cached.bytes

@@ -315,6 +315,7 @@ export class FileStore implements Apply.View {
   flush(): void {
     this.database.write(() => {
       this.refresh()
+      // The read cache is not told of this row, so the next `refresh` must build it anew.
       this.isStale = true
       this.appendLogRow([], true)
     })
@@ -327,6 +328,7 @@ export class FileStore implements Apply.View {
     for (;;) {
       const rows = this.database.logAfter(this.seq, rowsPerQuery)
       if (rows.length === 0) break
+      // If the new rows don't continue the read cache, for example because those in between were deleted, start over.
       if (rows[0]!.seq !== this.seq + 1 || rows[0]!.version < this.version) return this.reload()
       for (const row of rows) {
         this.foreignBatches++

@@ -123,6 +123,7 @@ export class LogEnds {
       const ending = this.newest(({ version }) => Version.epochOf(version) < epoch)
       if (ending === undefined) return [this.first.seq === 1 ? this.first.version : Version.none, ...bounds]
       bounds.unshift(this.database.logRow(ending.seq).version, this.database.logRow(ending.seq + 1).version)
+      // The search verifies no checksums. If the row, now verified, is not of an earlier epoch, the file is corrupted.
       if (Version.epochOf(bounds[0]!) >= epoch) this.database.refuseLogRow(ending.seq)
     }
     return bounds.slice(1)

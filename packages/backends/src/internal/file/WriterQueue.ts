@@ -102,6 +102,7 @@ export class WriterQueue {
       // This process begins to wait. If it has just had a time slice, or has written without the lease so far, it takes
       // the next count as its arrival. That puts it behind the processes that wait already.
       this.arrival = (count + (wasMine || holder === 0 ? 1 : 0)) >>> 0
+      // The lease is free, but others are waiting for it. Wake them, so that the first one takes it.
       if (!wasMine && holder === 0) {
         this.seenAt = now
         this.list.wakeWaiting()

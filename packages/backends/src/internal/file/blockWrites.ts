@@ -177,6 +177,7 @@ const split = (span: Span, pageBytes: number, isAppend: boolean): Array<Span> =>
       cut(from + 1, successor(key))
       continue
     }
+    // Finds the run of cells up to the next large one. `left` is their size, which the loop below divides into blocks.
     let [to, left] = [from, 0]
     while (to < entries.length && entries[to]!.cell.value.size <= pageBytes) left += sizes[to++]!
     const capacity = capacityOf(pageBytes, left / (to - from), key.length)

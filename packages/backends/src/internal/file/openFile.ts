@@ -189,6 +189,7 @@ export const pragma = (db: DatabaseSync, name: string): unknown =>
 /** Sets the journal and the pragmas of a new connection, and creates the tables if the file is new. */
 const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   if (pragma(db, "page_count") !== 0) checkFormat(db, options.path)
+  // A file that was used with a write-ahead log before may still have the log mark. It needs no log from now on.
   if (options.journal === "rollback" && LogMark.markOf(db) !== undefined) {
     LogMark.lockAndUnmark(db)
     LogMark.unlock(db)

@@ -264,6 +264,7 @@ export class PostgresStore {
       params: [...params, ...(changes ?? changeParameters.map(() => null))],
       accept: (row) => {
         this.knownClient.withSql = request.id?.client
+        // Only `commit_batch` returns `replies`. Without them, the fast path has committed the request.
         if (row.replies === null) this.fastPath.succeeded()
         else if (changes !== undefined) this.fastPath.failed()
         return accept(row)
@@ -456,6 +457,8 @@ export class PostgresStore {
       const row = rows[0]!
       const cells: Array<Commit.Cell | undefined> = keys.map(() => undefined)
       const found = ranges.map((): Array<Commit.Entry> => [])
+      // A positive position counts the keys from 1, and a negative one the ranges. A key comes without a value if its
+      // cached cell is still current.
       row.found_positions?.forEach((position, i) => {
         const cell = cellOf(row.found_values[i]!, row.found_versions[i]!) ?? known[position - 1]!
         if (position > 0) cells[position - 1] = cell
@@ -523,6 +526,7 @@ export class PostgresStore {
     const channels = (["keys", "before", "values"] as const).flatMap((detail) =>
       channelParams(channelsWith(interests, detail))
     )
+    // Only the streams that keep a snapshot readable need to know which commits the log will soon forget.
     const isForSnapshot = interests.some(({ detail }) => detail === "before")
     const safeBytes = isForSnapshot ? Math.floor(expiringShare * this.options.recentBytes) : Number.MAX_SAFE_INTEGER
     return this.call("read_log", [String(from), ...channels, String(safeBytes)], (rows: ReadonlyArray<LogRow>) => {

@@ -186,6 +186,7 @@ class BatchWriter {
     const start = program.length
     program.push(0, id === undefined ? 0 : this.text(id.client), id?.sequence ?? 0)
     program.push(whole(resolvedBelow), whole(base))
+    // A seal has only `isSeal` set, and no reads, ranges or writes.
     if (seal === true) program.push(1, 0, 0, 0, 0)
     else {
       program.push(0, turn === undefined ? 0 : 1, reads.length, ranges.length, writes.length)

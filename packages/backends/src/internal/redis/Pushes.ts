@@ -148,7 +148,9 @@ export class Pushes {
     from.array()
     const [history, unpublished, version, expiring] = [from.text(), from.number(), from.number(), from.number()]
     const later = Array.from({ length: from.array() }, () => from.text())
+    // A message of another batch means that the rest of the open one will not come.
     if (this.open?.version !== version) this.miss(this.open?.version)
+    // A batch that is too large comes without its commits, and one of another history can't be used.
     if (from.isAtEnd || history !== this.server.history) return this.miss(version)
     const { parts } = (this.open ??= { version, parts: [] })
     parts.push(readBatch(from).records)

@@ -281,6 +281,7 @@ export class Server {
   private async refreshClock(pending: PendingCall): Promise<void> {
     const silentMillis = performance.now() - this.lastAnswerMillis
     const mayBeReplaced = this.hasFailed && silentMillis > this.options.failoverMillis / 2
+    // The deadline 0 means none: this call is made to learn the server's time.
     this.readStatus(await this.ask(this.statusCall, 0))
     if (!mayBeReplaced || this.known.version < 0) return
     await sleepFor(settleMillis, pending)

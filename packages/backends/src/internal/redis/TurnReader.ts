@@ -95,6 +95,7 @@ export class TurnReader {
     return Effect.gen({ self: this }, function* () {
       if (keys.length > 0) yield* this.listen
       let state = yield* join
+      // If the ticket has the turn, its push gets one more pause to arrive. After that, this reads by itself.
       while (state !== "gone") {
         yield* withRealClock(Effect.sleep(lookMillis))
         if (state === "holds") break

@@ -188,6 +188,7 @@ class Follower implements Listener {
       const { log } = this
       const { from, request } = cursor
       if (this.isLost) return this.error === undefined ? Effect.succeed([]) : Effect.fail(this.error)
+      // The stream can be served from memory if `log` has the commits after `from`, or will reach `from` soon.
       const isKnown = log !== undefined && (log.remembers(from) || (from > log.version && from <= this.storeVersion))
       if (!isKnown || own.some(({ since }) => from < since)) {
         return Effect.flatMap(this.source.readLog(from, own), (page) => {
@@ -317,6 +318,8 @@ export const make = Effect.fnUntraced(function* (
       const joined = Effect.catchCause(join(cursor), (cause) =>
         isClosed ? Effect.fail(closedError()) : Effect.failCause(cause)
       )
+      // When its follower ends, or after a transient error, the stream joins the next follower, and goes on at
+      // `cursor`.
       return Stream.fromPull(joined).pipe(
         Stream.scoped,
         Stream.catchIf(

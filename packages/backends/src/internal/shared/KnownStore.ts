@@ -103,6 +103,7 @@ export class KnownStore {
   /** Returns the next step, or `undefined` once the store is open, or the error if the process must not use it. */
   next(asked: Opening, found: Opened): Opening | StoreError | undefined {
     const { name, epochBounds } = found.place
+    // Within one history, compare with what the process had seen when it asked. Otherwise with all that it has seen.
     const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.place.epochBounds?.at(-1)
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
@@ -119,6 +120,8 @@ export class KnownStore {
       return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
+    // The store is open if the server has the expected place, and needs no new epoch. Otherwise one more step names the
+    // place that was found, and asks for that epoch if it is needed.
     if (isAsked && !needsEpoch) return this.accept(found, loss)
     return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }

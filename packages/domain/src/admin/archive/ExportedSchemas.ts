@@ -127,6 +127,7 @@ export class ExportedSchemas {
     const { history } = target
     const known = new Map(target.records.map(({ number, text }) => [text, number]))
     let last = target.records.at(-1)?.number ?? 0
+    // A schema that the store has already keeps its number. Each other one gets the next number.
     const numbers = this.stored.records.map(({ text }) => {
       if (known.has(text)) return known.get(text)!
       tx.set(Records.recordKey(name, ++last, this.part), Records.jsonValue(text))

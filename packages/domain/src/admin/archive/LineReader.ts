@@ -89,6 +89,8 @@ export class LineReader {
     const bytes = Result.try(() => text.fromJson(line["value"], path, key.success))
     if (Result.isFailure(bytes)) return Effect.fail(doesNotFit(bytes.failure))
     const checked = { line, schema, bytes: bytes.success }
+    // The application's own checks run only if the stored Schema lacks some, and the value is JSON of that
+    // application's Schema.
     if (text.isExact || schema !== this.own?.number || isBytes(line["value"])) return Effect.succeed(checked)
     return Effect.as(this.checkByProgram(bytes.success, path, key.success), checked)
   }

@@ -93,6 +93,8 @@ export const topicLayout = (base: Collection<any>): Layout => {
       const cursor: Cursor = encodePart(stampOf(index))
       if (!("subscription" in line)) return tx.set(base.items + cursor, withLineExpiry(base, tx, line["value"], line))
       const { hasMissed, subscription: name } = line
+      // The cursor "" is before all messages. With `expired` set above it, the subscription learns that it has missed
+      // some.
       tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
       if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))
     },

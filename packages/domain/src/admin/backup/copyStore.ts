@@ -227,6 +227,8 @@ export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, Sto
       const step = Effect.fnUntraced(function* (position: Position) {
         const page = position.page ?? (yield* readPage(position))
         yield* buffer.waitFor(page.version)
+        // If the buffer has filled up before it reached the page's version, its changes are written alone, and the page
+        // waits for the next step.
         const hasCaughtUp = buffer.version >= page.version
         const from = hasCaughtUp ? page.end : position.from
         const { records, version } = buffer.take(from)

@@ -362,6 +362,7 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
         // The build has gone through all entries, and has recorded those that it could not index. So this second check
         // finds them without another pass over the entries.
         const after = yield* findAll<never, never>([map], { maxIndexEntries: 0 })
+        // The new findings replace the earlier ones of this map, except those that don't stop the start.
         found = [
           ...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true),
           ...after

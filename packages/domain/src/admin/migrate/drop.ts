@@ -41,9 +41,9 @@ export interface DropProgress {
 const cellsPerStep = 512
 
 /**
- * The first step: marks the collection as being dropped. Returns the revision in which the drop has begun. If there is
- * nothing to drop, that is the revision of the last drop, or 0. A reset passes `isFencing: false`, so that other
- * processes can go on.
+ * The first step: marks the collection as being dropped. `droppedIn` is the revision in which the last drop of this
+ * collection has begun, or 0. If there is nothing to drop, that is an earlier drop. A reset passes `isFencing: false`,
+ * which leaves `droppedIn` as it is, so that other processes can go on.
  */
 const begin = (
   tx: TxView,

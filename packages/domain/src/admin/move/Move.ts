@@ -147,6 +147,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const onChecked = yield* begin("check")
   yield* target.refuseIfInUse(source)
   yield* refuseUnfit(source.backend, target.backend, force, onChecked)
+  // A first mover writes its fence only now, so a move that these checks refuse leaves no trace in the store.
   if (source.fence === undefined) yield* Effect.andThen(source.confirm, source.takeOver(name))
   // Checks again, because the checks above may have taken long. `claim` also relies on what this call has read.
   yield* target.refuseIfInUse(source)

@@ -59,6 +59,7 @@ export const integrity = (database: Database): Integrity => {
       cells += block?.entries().length ?? 0
       start = block?.end ?? tryOrAddCorruption(() => database.startAfter(at))
     }
+    // Replays the unflushed rows of the log, to count the cells that are not in a block yet.
     const unflushed = new UnflushedCells(defaultFlushCells)
     const flushedTo = database.flushedTo()
     const closed = tryOrAddCorruption(() => closedAt(database.db)) ?? 0

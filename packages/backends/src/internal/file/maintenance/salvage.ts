@@ -38,6 +38,7 @@ export const salvage = (store: string, to: string, partEnd: string): Maintenance
       pageBytes: 4096,
       version: Version.none
     }))
+    // No other process knows this copy, so it need not be listed as open.
     corrupted.presence.leave()
     const start = () => Maintenance.createLike(part, from)
     const found = Maintenance.makeCopy(part, start, (copy) => {

@@ -202,6 +202,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
       multiplex,
       stream
     })
+    // `pin` reserves the driver's connection for the listener, for as long as the scope is open.
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin
     const { socket, tag, watched }: WatchedSocket = opened!
     const connection: Connection = { driver, tag, watched }

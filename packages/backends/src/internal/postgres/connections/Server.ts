@@ -262,6 +262,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   }
   const onFailure = (connection: Connection, failure: CallFailed): Effect.Effect<never, CallFailed> => {
     const { cause, kind, mayHaveRun, message } = failure
+    // After a temporary refusal, the connection can be used again, unless the call was wrapped in `begin`.
     if (kind === "busy" && sessions.get(connection)?.isReadCommitted === true) return Effect.fail(failure)
     const hint = Silence.is(cause) && newest?.isDirect === false ? poolerHint : ""
     const explained = new CallFailed({ kind, message: message + hint, cause, mayHaveRun })

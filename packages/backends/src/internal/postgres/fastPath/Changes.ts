@@ -126,6 +126,7 @@ class ChangeList {
     if (seal === true || ranges.length > 0 || !isVersion(base)) return false
     this.number++
     const isSimple = reads.every((read) => this.read(read)) && writes.every((_, i) => this.write(writes, i))
+    // The request must also have made at least one change, so that it gets a version of its own.
     return isSimple && this.requests.at(-1) === this.number
   }
 
@@ -187,9 +188,9 @@ class ChangeList {
   }
 
   /**
-   * A `Count` adds to a counter how many of some keys are absent. This guesses whether one of these keys is absent, and
-   * lets the server check the guess. If the cache knows nothing of the key, the guess is that it is new, unless the
-   * `Count` is for deletions (`delta` is negative).
+   * A `Count` changes a counter by its `delta`, plus the number of absent keys among the writes that follow it. This
+   * guesses whether one of these keys is absent, and lets the server check the guess. If the cache knows nothing of the
+   * key, the guess is that it is new, unless the `Count` is for deletions (`delta` is negative).
    */
   private assumeAbsent(key: Key, { delta }: Count): boolean {
     if (!this.assumed.has(key)) {
@@ -209,6 +210,7 @@ class ChangeList {
 
   private add({ _tag, key }: Add | Count, delta: number): boolean {
     const previous = this.counters.get(key) ?? 0
+    // The batch is not simple if it also sets or deletes the counter, or if one request adds to it twice.
     if (this.written.has(key) || this.requests[previous - 1] === this.number) return false
     const change = this.change(previous === 0 ? key : undefined, undefined)
     this.counters.set(key, change)

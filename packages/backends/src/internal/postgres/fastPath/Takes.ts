@@ -103,6 +103,7 @@ export class Takes {
     let position = 0
     for (const [from, { takes, to }] of this.ranges) {
       const [end, front, offset] = [prefixEnd(from), frontOf(from), position]
+      // `emptyAt` stays a version only if all ranges so far were empty, and at that same version.
       emptyAt = front.key >= end && (emptyAt ?? front.version) === front.version ? front.version : -1
       for (const { request, take, write } of takes) {
         positions.push(position + 1)
