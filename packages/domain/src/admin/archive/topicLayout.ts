@@ -53,7 +53,8 @@ const makeArrange = (): NonNullable<Layout["arrange"]> => {
     const out: Array<Line> = []
     for (const positioned of lines as ReadonlyArray<PositionedLine>) {
       if (positioned.kind === "expired") {
-        // An import lets a subscription that has missed something begin at the first message.
+        // Only what has expired before the first message counts as missed. An import puts a subscription with
+        // `hasMissed` before the first message, so a later one would make it read messages again.
         if (!hasMessages) expired = positioned.cursor
       } else if (positioned.kind === "subscription") subscriptions.push(positioned)
       else {
@@ -92,6 +93,8 @@ export const topicLayout = (base: Collection<any>): Layout => {
       const cursor: Cursor = encodePart(stampOf(index))
       if (!("subscription" in line)) return tx.set(base.items + cursor, withLineExpiry(base, tx, line["value"], line))
       const { hasMissed, subscription: name } = line
+      // The cursor "" is before all messages. With `expired` set above it, the subscription learns that it has missed
+      // some.
       tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
       if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))
     },
