@@ -1,10 +1,13 @@
 /**
  * Makes the calls of a queue see the jobs that SQL has committed, although no worker has relayed them yet.
  *
- * The inbox has a *row* for each such job. A call *probes* for a row, by a read that bypasses all caches, while its
- * first reads are on their way, so an empty inbox costs no further round trip. If a row waits, the transaction ends its
- * attempt, relays the inbox in commits of its own, and starts over. It does so only once, because SQL may add rows all
- * the time. If the call shows jobs to a body, the transaction probes again after that body.
+ * The inbox has a *row* for each such job. A call *probes* for rows: it asks the store directly, past all caches,
+ * whether there is one. The probe travels together with the call's first reads, so an empty inbox costs no further
+ * round trip.
+ *
+ * If a row waits, the transaction ends its attempt, relays the inbox in separate commits, and starts over. After that
+ * its calls don't probe again, because SQL may add rows all the time. There is one exception. If a call has returned
+ * jobs to the body of a transaction, the transaction probes once more when that body has ended (`observe`).
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
@@ -39,19 +42,20 @@ interface Known {
    * - `forbidden`: the transaction can't relay, for example because this process may not write to the queue.
    */
   state: "unknown" | "relayed" | "forbidden"
-  /** How many relays in a row `probeAgain` has allowed (see `maxFurtherRelays`). */
+  /** How many relays in a row the probes after the body have caused. `maxFurtherRelays` limits this. */
   furtherRelays: number
-  /** The last attempt that has probed again. */
+  /** The last attempt for which `probeAgain` has run. It prepares a new probe only once for each attempt. */
   checkedIn?: TxView
 }
 
 /**
- * Relays that run side by side would only conflict. So the callers in one engine share them, and one runs at a time.
+ * The relays of the inbox in one engine, which are numbered as they begin. Relays that run side by side would only
+ * conflict. So one runs at a time, and callers that wait together share the next one.
  */
 interface Rounds {
   readonly mutex: Semaphore.Semaphore
   begun: number
-  /** The number of the last round that has succeeded. */
+  /** The number of the last relay that has succeeded. */
   succeeded: number
 }
 
@@ -82,7 +86,10 @@ export class CatchUp implements CatchesUp {
     return restartAfter(tx, this.relay(tx, queue, known))
   }
 
-  /** Like `before`, for a call that shows jobs to a body. The transaction probes again after that body. */
+  /**
+   * Like `before`, for a call that returns jobs to the body of a transaction. It also makes the transaction probe again
+   * when its body has ended, and wake up after `waitingProbeMillis` if it waits for a change.
+   */
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A {
     const result = this.before(tx, read, subject)
     if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.probeAgain(root, subject)))
@@ -106,6 +113,7 @@ export class CatchUp implements CatchesUp {
     this.before(root, () => {}, subject)
   }
 
+  /** Relays the rows that wait now, in an operation that reads nothing else. */
   get now(): Effect.Effect<void, StoreError, any> {
     return Operation.make(this.inbox.store, "inbox.probe", (tx) => this.before(tx, () => {}))
   }
@@ -127,6 +135,7 @@ export class CatchUp implements CatchesUp {
     return known
   }
 
+  /** Relays the inbox of `queue`, and notes in `known` whether that was possible. */
   private relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
     const relay = queue === this.inbox.name ? this.round(store) : this.inbox.untyped(queue).catchUp()
     const end = (state: Known["state"]) => Effect.sync(() => void (known.state = state))
@@ -142,7 +151,9 @@ export class CatchUp implements CatchesUp {
     })
   }
 
-  /** Waits for a relay that begins after this call. */
+  /**
+   * Waits until a relay has succeeded that began after this call. One that is running already may miss the newest rows.
+   */
   private round(engine: object): Effect.Effect<void, StoreError, any> {
     const rounds = this.rounds.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
     this.rounds.set(engine, rounds)

@@ -50,11 +50,13 @@ export interface Listener {
   /** Called just before jobs that may start are committed. */
   readonly expectJobs?: (() => void) | undefined
   readonly onRefused: (error: string) => Effect.Effect<void>
-  /** The store's limits are so low that it can't keep a row with its error. */
+  /**
+   * Called for a row that can be neither added nor refused, because the row with its error exceeds the store's limits.
+   */
   readonly onStuck: (error: StoreError) => Effect.Effect<void>
 }
 
-/** What only a handle of the queue has. */
+/** What a relay has only if it was started through a handle of the queue, and so knows the queue's Schema. */
 interface Typed {
   readonly base: Collection<any>
   readonly codec: RowCodec<any>
@@ -68,7 +70,10 @@ const isOfRow = (error: StoreError): boolean => error.reason._tag === "InvalidIn
 
 const jobsOf = (rows: ReadonlyArray<Row>) => rows.flatMap(({ job }) => (Result.isSuccess(job) ? [job.success] : []))
 
-/** Returns names for the id and the group of a row. Rows that share one must keep their order. */
+/**
+ * Returns a string for the id of a row, and one for its group. Two rows that share such a string must be relayed in
+ * order.
+ */
 const ordersOf = ({ cell }: Entry): ReadonlyArray<string> => {
   const { id, options } = rowOf(cell.value)
   const { group } = Object(options)
@@ -127,8 +132,11 @@ export class Inbox {
   }
 
   /**
-   * Relays the rows of a state. This process may have an older Schema than the workers. So it
-   * leaves a row that it can't read to them, and with it the later rows of the same id or group.
+   * Relays all rows that are waiting now, or all that were refused.
+   *
+   * This process may have an older Schema than the workers. So it does not refuse a row that it can't read, but leaves
+   * it for the workers. It then also leaves the later waiting rows with the same id or group, which must not overtake
+   * it.
    */
   catchUp(state: InboxCells.State = "waiting"): Effect.Effect<void, StoreError, any> {
     return Effect.suspend(() => {
@@ -154,6 +162,8 @@ export class Inbox {
         ? yield* Operation.make(this.store, "inbox.schemas", (tx) => schemasInUse(tx, this.name))
         : undefined
       const withValue = (job: Job): Effect.Effect<Job, string, any> => {
+        // `stored` says what the store knows of the Schema that has encoded the value. If that Schema is still in use,
+        // the encoded bytes can become the job's value as they are. Otherwise the value is decoded from the row's JSON.
         const stored = this.isOfOtherSchema(job) ? schemas!.get(job.schema!) : "own"
         if (job.encoded !== undefined && stored !== undefined && stored !== "fenced") return Effect.succeed(job)
         if (codec === undefined) return Effect.fail("Only a process with the queue's Schema can read the value")
@@ -207,10 +217,13 @@ export class Inbox {
   private write(tx: TxView, rows: ReadonlyArray<Row>, listener: Listener | undefined): string | undefined {
     const { cells } = this.queue
     this.usedIn.add(tx.store)
+    // A row that was refused before, with the same error, needs no write.
     const changed = rows.filter(
       ({ cell, job }) =>
         Result.isSuccess(job) || !hasSameContent(InboxCells.withError(cell.value, job.failure), cell.value)
     )
+    // The rows were just read, and a generated id belongs to no job yet. `assume` saves the reads of these cells. The
+    // commit still checks them.
     for (const { cell, job, key } of changed) {
       assume(tx, key, cell)
       if (Result.isSuccess(job) && !job.success.hasOwnId) assume(tx, cells.jobs + encodePart(job.success.id), undefined)

@@ -1,7 +1,7 @@
 /**
  * Lets a transaction *probe* a range for a cell that appeared without a commit: a row that SQL has added to an inbox
  * (`core/InboxCells.ts`). `CatchUp.ts` uses it. No cache of the engine would know of such a cell, so a probe goes
- * directly to the store. It is in no read set, and holds for all attempts.
+ * directly to the store. It is in no read set, and later attempts of the transaction reuse its result.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -29,7 +29,10 @@ interface Probe {
 /** Identifies a transaction over all its attempts. */
 export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
 
-/** Whether `restartAfter` may commit. `Store.runLocked` makes all other commits wait, and `Tx.explain` changes nothing. */
+/**
+ * Whether other commits may happen while this transaction runs, as the relay in `restartAfter` needs. They may not
+ * under `Store.runLocked`, which makes all other commits wait, or under `Tx.explain`, which must change nothing.
+ */
 export const allowsOtherCommits = (tx: TxView): boolean =>
   asAttempt(tx).transaction.options.isExclusive === undefined && engineIn(tx).standsIn === undefined
 
@@ -84,7 +87,8 @@ export class InboxProbe {
       return probe.ended.open
     }
     const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
-    // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`).
+    // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`). The
+    // probe yields too, so that it leaves together with these reads.
     const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
     engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
     // The probe costs a round trip anyway, so the first reads go to the store with it. If they came from the cache,
@@ -107,8 +111,8 @@ export class InboxProbe {
     const { ended, exit } = this.byStart.get(range.start)!
     const { root, transaction } = asAttempt(tx)
     if (exit === undefined) {
-      // Other transactions may queue for a hot key that this transaction holds. Each would wait for the probes of all
-      // before it, so the keys are released during the probe.
+      // Other transactions may queue for a hot key that this transaction holds. If each held the key during its probe,
+      // the last one would wait for all their probes, one after the other. So the keys are released first.
       transaction.contender?.releaseKeys()
       return root.suspend(ended.await)
     }

@@ -3,8 +3,8 @@
  * such loops would only conflict, so among workers only the *scheduler* runs one: the one worker of all processes that
  * does the queue's timed work (`Maintenance.ts`).
  *
- * The queue refuses a row that does not fit, for example its Schema. A deploy may cure that, so refused rows are tried
- * again every minute.
+ * The queue refuses a row that it can't turn into a job, for example because the value does not fit its Schema. A
+ * deploy may cure that, so refused rows are tried again every minute.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -28,7 +28,9 @@ const skipBackoff = "1 second"
 /** Time between two tries of refused rows, in milliseconds. */
 const retryMillis = 60_000
 
-/** A take that gets its job sooner than this, in milliseconds, does not listen for rows. */
+/**
+ * `during` starts to relay only after a take has waited this long, in milliseconds. So a quick take starts no relay.
+ */
 const takePatienceMillis = 50
 
 /** What the relays of a queue in one engine share. */
@@ -40,7 +42,7 @@ interface Local {
   /** The next try of refused rows: its time by the monotonic clock, and the key at which it goes on. */
   retryAtMillis: number
   retryFrom: Key | undefined
-  /** Whether a refusal was logged since that try. */
+  /** Whether a refusal was logged since the refused rows were last tried. */
   hasRefused: boolean
   /** Whether the last read has found a waiting row. */
   isBusy: boolean
@@ -48,7 +50,10 @@ interface Local {
 }
 
 export class Relay {
-  /** Read these now and then, and give the first key that they have to `notice`. */
+  /**
+   * The first refused row and the first waiting row. The caller of `run` should read these ranges now and then, and
+   * pass the first key that it finds to `notice`.
+   */
   readonly lookRanges: ReadonlyArray<Range>
   private readonly inbox: Inbox
   private readonly label: string
@@ -103,7 +108,8 @@ export class Relay {
         if (yield* Effect.onError(this.step, () => woken.open)) woken.openUnsafe()
       })
       const relay = { wake: () => woken.openUnsafe(), isBusy: () => local.isBusy }
-      // A store that moves gets another inbox, or none, in a new epoch.
+      // Listens for the store's notifications of new rows. A store that moves begins a new epoch, and may then have
+      // another inbox or none. In that case `watch` ends, and is started again for the new inbox.
       const watch = Effect.gen({ self: this }, function* () {
         const { inbox } = engine.backend
         if (inbox !== undefined) yield* inbox.watch(this.inbox.name, relay)
@@ -115,7 +121,10 @@ export class Relay {
     })
   }
 
-  /** Relays while a take waits, because the queue may have no worker. `take` may call `stop` when it has its job. */
+  /**
+   * Runs `take`, and relays rows for as long as it waits, because the queue may have no worker that would. `take` may
+   * call `stop` to end the relaying as soon as it has its job.
+   */
   during<B, E>(take: (stop: () => void) => Effect.Effect<B, E, any>): Effect.Effect<B, E, any> {
     return Effect.flatMap(this.inbox.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
@@ -169,7 +178,10 @@ export class Relay {
     )
   }
 
-  /** A wrong trigger may add thousands of such rows. So this warns once between two tries of them. */
+  /**
+   * Logs that a row was refused. A wrong SQL trigger may add thousands of bad rows. So after one warning, this stays
+   * silent until the refused rows are tried again.
+   */
   private warn(local: Local, error: string): Effect.Effect<void> {
     if (local.hasRefused) return Effect.void
     local.hasRefused = true
@@ -178,7 +190,9 @@ export class Relay {
     )
   }
 
-  /** A row that is stuck must not end the worker. */
+  /**
+   * Logs a row that can be neither added nor refused, and pauses. It does not fail, because that would end the worker.
+   */
   private skip({ message }: StoreError): Effect.Effect<void> {
     const warning = `${this.label} can neither add nor refuse a job that SQL has added. See \`weft inbox list\`. ${message}`
     return Effect.andThen(Effect.logWarning(warning), Effect.sleep(skipBackoff))

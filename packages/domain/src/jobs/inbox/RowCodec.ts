@@ -90,7 +90,10 @@ const makeRowSchema = () => {
 /** Made at its first use, because most programs never relay a row. */
 const Row = Schema.suspend(makeRowSchema)
 
-/** A field that this process does not know may be misspelled, or one that a newer version needs. It must not be dropped. */
+/**
+ * Makes decoding refuse unknown fields instead of dropping them. Such a field may be misspelled, or come from a newer
+ * version that relies on it.
+ */
 const strictly = { onExcessProperty: "error" } as const
 
 const significantDigits = (number: string): string => number.replace(/e.*|[-.]/g, "").replace(/0+$/, "")
@@ -184,7 +187,7 @@ export class RowCodec<A> {
     this.migrations = migrations.filter(({ isBack }) => isBack !== true)
   }
 
-  /** The first is that of the queue's Schema. */
+  /** The reader for the queue's own Schema, followed by one for each migration. */
   private get readers(): ReadonlyArray<Reader<A>> {
     return (this.madeReaders ??= [
       readerOf<A>(this.schema),
@@ -207,7 +210,11 @@ export class RowCodec<A> {
     return this.readers[0]!.fingerprint
   }
 
-  /** Decodes the JSON of a job. `needsMigration`: it would have another meaning under any Schema but its own. */
+  /**
+   * Decodes the JSON of a job. If the row names a Schema that this process knows, only that one is used. Otherwise all
+   * readers are tried in turn, unless `needsMigration` is set. That flag says that any Schema but the row's own would
+   * misread the value.
+   */
   decodeValue({ json, schema }: RelayedJob, needsMigration: boolean): Effect.Effect<A, string, any> {
     const named = this.readers.find(({ fingerprint }) => fingerprint === schema)
     if (named === undefined && needsMigration)

@@ -57,8 +57,8 @@ export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): Sto
   queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })
 
 /**
- * A transaction remembers if it has seen only a part of a value that a newer Schema has written (`newerReads`). For the
- * value of a job it uses this key, wherever that value is stored.
+ * When a transaction reads a value that a newer Schema has written, it may see only some of its fields. It notes that
+ * under the value's key (`newerReads`). A job's cell moves with its state, so this returns a fixed key for the note.
  */
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
 

@@ -121,11 +121,15 @@ export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: Add
     const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
     if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
       cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
+    // An older value of this id was overwritten, unless the new job was dropped or is the first to wait behind
+    // `before`.
     if (outcome !== "kept" && (outcome !== "next" || last !== before)) noteValueRemoval(queue, tx, id)
     return { id, outcome }
   }
   if (isTaken) return { id, outcome: "kept" }
   if (before !== undefined) noteValueRemoval(queue, tx, id)
+  // The jobs of an id have rising serial numbers. The first one is random, so that `awaitResult` can tell if an id has
+  // vanished and was added again.
   const beginsLine = before === undefined && options.id !== undefined
   const first = beginsLine ? { ...record, serial: firstSerial(uniqueSeed(tx)) } : record
   cells.put(tx, before, { id, value, record: debounced(first, undefined) }, children)
@@ -153,12 +157,16 @@ export const prefetchAdds = (queue: JobIds, tx: TxView, jobs: ReadonlyArray<AddO
   )
 }
 
-/** Relays the jobs of SQL that new jobs may replace, follow in a group, or have as children. */
+/**
+ * Relays the rows of the inbox that the new jobs depend on. A job that SQL has added may have the same id as a new job,
+ * come before it in its group, or be its child.
+ */
 const catchUpFor = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
   const { catchUp } = queue
   if (!catchUp.isEnabled || !hasInbox(tx)) return
   const prefetch = () => prefetchAdds(queue, tx, jobs)
   const [first, second] = jobs.filter(({ group, id }) => (group ?? id) !== undefined)
+  // If only one job matters, and only by its id, then only a row with that id needs a relay. Otherwise any row does.
   if (first !== undefined) catchUp.before(tx, prefetch, (second ?? first.group) === undefined ? { id: first.id } : {})
   const children = jobs.flatMap((job) => job.children ?? [])
   for (const child of children) checkRef(queue, child)

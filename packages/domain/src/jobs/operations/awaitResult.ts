@@ -51,12 +51,16 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
   // leaves its locator alone. So if the job has a locator, the wait reads only that, and a take does not wake it.
   const state = cells.locatedState(tx, id)
   const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
+  // A serial far from the expected one means that the id has vanished and was added again, for an unrelated job.
   if (!Outcomes.isSameLine(typeof found === "number" ? found : found.serial, serial)) return gone
   if (typeof found === "number") throw retry
   return found
 }
 
-/** Waits until the row at a position is relayed or refused. Returns the error of its refusal, unless a newer job has its id. */
+/**
+ * Waits until the row at a position of the inbox is relayed or refused. If it was refused, returns the error, unless a
+ * job with the same id was added after the row.
+ */
 const waitForRelay = (queue: JobQueue<any>, tx: TxView, id: string, position: Key): string | undefined => {
   const keyOf = (state: InboxCells.State) => InboxCells.rowKey(queue.cells.name, state, position)
   tx.prefetch(InboxCells.states.map(keyOf), [])
@@ -95,8 +99,9 @@ export const awaitResult = <A, B>(
     throw undecodable(message, { key: id })
   }
   const step = <C>(run: (tx: TxView) => C) => patiently(queue.base.store, queue.base.operation("awaitResult", run))
-  // An attempt may read an outdated state, and would then note an older job than the caller means. So the serial comes
-  // from a transaction of its own, whose reads the store has confirmed.
+  // The wait has two steps: find the serial of the newest job, then wait for the outcome of that serial. An attempt may
+  // read an outdated state, and would then find an older job than the caller means. So the first step is a transaction
+  // of its own, whose reads the store confirms. It returns the second step as an effect.
   const lookAtJob = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {
     const found = look(queue, tx, id)
     return typeof found === "number"

@@ -45,7 +45,10 @@ const [maxParentsOfStep, childrenPerParent] = [16, 64]
 const Count = Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))
 const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
 
-/** Where a call is. A client may forge a cursor, so its keys lack the prefix of their list, and can't lead out of it. */
+/**
+ * How far a call has come. The cursor travels to the caller and back, so a client may forge one. Therefore its keys are
+ * stored without the prefix of their list, and can't name a cell outside that list.
+ */
 const Cursor = Schema.Struct({
   /** A hash of the queue, the action and the filter. */
   call: Schema.Int,
@@ -74,9 +77,10 @@ type Cursor = typeof Cursor.Type
 const CursorText = Schema.StringFromBase64Url.pipe(Schema.decodeTo(Schema.fromJsonString(Cursor)))
 
 /**
- * Reorders the jobs of a backward step, so that children end last, and forwards. A child that ends reads the last
- * pending child of its parent (`flows.ts`). Backwards, each child would have to read past all those that the step has
- * ended, in one more round trip.
+ * Reorders the jobs of a step that reads backwards: the children of flows come last, and in forward order.
+ *
+ * When a child ends, it looks for the last pending child of its parent (`flows.ts`). If the children ended from last to
+ * first, each would have to read past those that this step has ended already, in one more round trip.
  */
 const childrenForwards = <J extends { readonly job: StoredJob }>(backwards: ReadonlyArray<J>): ReadonlyArray<J> => {
   const isLeaf = ({ job: { record } }: J) => record.parents !== undefined && record.children === undefined
@@ -103,7 +107,10 @@ class Bulk<A> {
     return this.queue.base.operation(`${this.action}All`, run)
   }
 
-  /** The first step changes nothing. So a client that repeats it after a lost response retries no job twice. */
+  /**
+   * Returns the first cursor. This step changes no job, so a client can safely repeat it after a lost response,
+   * although the repetition gets a later start time.
+   */
   begin(): Effect.Effect<Cursor, StoreError, any> {
     const { cells } = this.queue
     const states = this.action === "retry" ? this.states : this.states.slice(0, 1)
@@ -140,12 +147,15 @@ class Bulk<A> {
   }
 
   /**
-   * Whether a job has arrived after the call began. That includes a job that this call has retried, and that has failed
-   * again. It also includes a job that has entered the filter's states from outside, perhaps because of this call, such as
-   * the next job of a group. A clock may be ahead, so the times count only if the entry was written since.
+   * Whether a job has come to match the filter only after the call began. The call leaves such a job alone. That
+   * includes a job that this call has retried, and that has failed again. It also includes a job that has entered the
+   * filter's states from another state, perhaps because of this call, such as the next job of a group.
    *
-   * An own write has no version that could tell this. But within a transaction, only the call itself makes jobs arrive,
-   * and its times are not ahead.
+   * The times in the job's record are not proof enough, because the clock that set them may have been ahead. So the
+   * job's entry must also have been written at a later version than the call's start.
+   *
+   * An entry that the current transaction has written has no version yet. Such a job is late only if its time lies
+   * between the start of the call and now, as the times that this call sets do.
    */
   private isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
     if (!this.hasArrived(job, since, Infinity)) return false
@@ -167,12 +177,18 @@ class Bulk<A> {
     return isWithin(added) || retried === since || isWithin(retried) || isNewlyWaiting || isNewlyDone
   }
 
-  /** Whether the action would do anything to a job. */
+  /**
+   * Whether the action would do anything to a job. It skips schedules, and jobs that are already marked to end. Only
+   * `remove` still applies to a job that is marked as cancelled.
+   */
   private applies({ record: { cancel, schedule } }: StoredJob): boolean {
     return schedule === undefined && (cancel === undefined || (cancel === "cancelled" && this.action === "remove"))
   }
 
-  /** Changes up to `max` of the jobs that a stretch has found. `last` is the last key handled, if some are left. */
+  /**
+   * The second transaction of a step: changes up to `max` of the jobs that were found in a stretch. If it does not get
+   * through all of them, `last` in the result is the last key that it has handled.
+   */
   private change(tx: TxView, cursor: Cursor, found: ReadonlyArray<Found>, max: number) {
     const queue = this.queue
     const { cells } = queue
@@ -240,8 +256,10 @@ class Bulk<A> {
       const job = cells.getJob(tx, child.id)
       if (job === undefined || !isRetried(job.record.state)) return []
       const key = cells.listKey(job.id, job.record)
+      // A job counts as the child only if its own record names this parent. Its id may have gone to another job since.
       const isChild = job.record.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
-      // The caller's transaction may have ended the child before this call.
+      // The child must have ended before this call began. If the caller's own transaction has ended it, its entry has
+      // no version yet, so its times decide.
       const isMatch =
         isChild && (tx.hasWritten(key) ? !this.isLate(tx, cursor, key, job) : tx.versionOf(key) <= cursor.version)
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
@@ -251,7 +269,10 @@ class Bulk<A> {
     return matches.filter((_, i) => verdicts[i] === true).map(({ key }) => key)
   }
 
-  /** Returns the first jobs, as many as one commit can write. A job that ends also rewrites others, hence the margin. */
+  /**
+   * Returns the first jobs, as many as one commit can write. Their values may fill only a quarter of a request, because
+   * a job that ends also rewrites other jobs.
+   */
   private fitting<J extends { readonly job: StoredJob }>(
     tx: TxView,
     jobs: ReadonlyArray<J>,
@@ -266,6 +287,7 @@ class Bulk<A> {
     return count < 0 ? jobs : jobs.slice(0, count)
   }
 
+  /** Runs one step, and returns the cursor for the next one. */
   next(cursor: Cursor): Effect.Effect<Cursor, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const state = this.states[cursor.list]

@@ -76,7 +76,10 @@ export const searchOf = <A>(given: string | Filter<A> | Criteria): Effect.Effect
 const undefinedField = (given: unknown): string | undefined =>
   Predicate.isObject(given) ? Object.keys(given).find((name) => given[name] === undefined) : undefined
 
-/** Refuses a condition that is `undefined`, also in a period. Only `list` takes that for no condition. */
+/**
+ * Refuses a filter in which a condition, or a bound of a period, is `undefined`. `list` ignores such a condition, but
+ * here that would change more jobs than the caller means.
+ */
 export const requireDefined = (
   action: BulkAction,
   filter: string | Filter<never> | Criteria

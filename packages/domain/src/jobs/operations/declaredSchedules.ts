@@ -67,7 +67,10 @@ const digestOf = (planned: ReadonlyArray<PlannedSchedule>): string => {
   return [murmur3(text), murmur3(`${text.length} ${text}`)].map((hash) => hash.toString(36)).join(".")
 }
 
-/** Sets the schedules, and deletes those that the set had before. */
+/**
+ * Stores the schedules of a set, and deletes those in `before` that are no longer in it. Returns the ids that it has
+ * now.
+ */
 const apply = <A>(
   queue: JobQueue<A>,
   tx: TxView,
@@ -119,6 +122,8 @@ export const declareSchedules = <A>(
   const now = tx.nowMillis()
   const { challenges = 0, contested = now, digests = [], isChallenged = false } = stored ?? {}
   const isInForce = digests.at(-1) === digest
+  // `wins` says whether this process writes its set now. At its start it does, unless its set was replaced during the
+  // current deploy. Later it does if the cell is gone, or if its challenge is overdue and still has no answer.
   const wins =
     last === undefined
       ? isInForce || !digests.includes(digest) || now - contested > deployMillis

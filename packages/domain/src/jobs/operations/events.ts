@@ -36,8 +36,10 @@ interface IdChange {
   outcome?: Outcomes.Outcome
 }
 
+/** An event without the fields that `events` adds at the end. */
 type Described<E = JobEvent> = E extends unknown ? Omit<E, "id" | "version" | "index" | "origin" | "atMillis"> : never
 
+/** Collects what a commit has changed, for each job id. */
 const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdChange> => {
   const byId = new Map<string, IdChange>()
   const ofId = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map() }).get(id)!
@@ -48,6 +50,8 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdCh
         if (cell === undefined || key.startsWith(cells.lists.used)) continue
         const { id, record } = cells.jobAt({ key, value: cell.value })
         const { jobs } = ofId(id)
+        // The key of an active entry names its run. So an active entry that appears begins a run, and one that vanishes
+        // ends a run.
         const run = record.state === "active" && other === undefined && { [runs[side]]: true }
         jobs.set(record.serial ?? 0, { ...jobs.get(record.serial ?? 0), [side]: record, ...run })
       }
@@ -72,16 +76,20 @@ const lastEvent = (
   { jobs, outcome }: IdChange
 ): ReadonlyArray<Described> => {
   const others = [...jobs.values()].flatMap(({ after }) => after ?? [])
+  // The job was not running. It was cancelled together with the job that it followed, or replaced by a newer job with
+  // its id, or else removed.
   if (endsRun !== true) {
     if (before.follows !== undefined && others.some((other) => (other.cancel ?? other.state) === "cancelled"))
       return [{ _tag: "Cancelled" }]
     return others.some(({ cancel }) => cancel === undefined) ? [] : [{ _tag: "Removed" }]
   }
   if (before.cancel !== undefined) return [{ _tag: before.cancel === "removed" ? "Removed" : "Cancelled" }]
+  // A job that is followed by another with its id stores an outcome when it ends. Without one, it was replaced.
   if (before.hasNext === true && outcome === undefined) return []
   return [outcome?.state === "dead" ? { _tag: "Dead", message: outcome.failure ?? "" } : { _tag: "Completed" }]
 }
 
+/** Returns the event for a job that has entered the state in its record, if that state has one. */
 const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Described> => {
   if (state === "dead") return [{ _tag: "Dead", message: failure }]
   if (state === "delayed") return [{ _tag: "Delayed", readyMillis: ready }]
@@ -94,7 +102,8 @@ const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Descr
 const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray<Described> => {
   const { after: stored, before, beginsRun, endsRun } = change
   if (stored === undefined) return lastEvent(before!, change, ofId)
-  // A job that became ready may have been taken in the same commit.
+  // A job that became ready may have been taken in the same commit. It is treated as waiting here, and `eventsOf` adds
+  // the event `Started` after that.
   const after: JobRecord = beginsRun === true ? { ...stored, state: "waiting" } : stored
   // The cast is right, because `changesOf` leaves out `used` records, which only reserve the id of a job that is gone.
   const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
@@ -127,9 +136,12 @@ const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
   })
 
 /**
- * Streams the events of a job queue. `Changes.commits` needs a commit to have at most one event for each changed key in
- * `ranges`. A schedule may add and start a job in one commit, which gives two events for one entry. So `ranges` also
- * has the cells under the ids of jobs (`cells.jobs`), which give no events, but add to the changed keys.
+ * Streams the events of a job queue.
+ *
+ * `Changes.commits` requires that a commit gives no more events than it has changed keys in `ranges`. A schedule may
+ * add and start a job in one commit, which gives two events for one entry. So `ranges` also includes the cells that
+ * locate jobs by their ids (`cells.jobs`). These give no events. They are there only to raise the number of changed
+ * keys.
  */
 export const events = (
   { base, catchUp, cells }: JobQueue<any>,
@@ -151,7 +163,7 @@ export const events = (
         .slice(handledIndex + 1)
     )
   )
-  // The events since a position include the jobs that SQL has added meanwhile.
+  // A caller that resumes at a position expects the jobs that SQL has added since then. So the inbox is relayed first.
   return options?.from === undefined
     ? stream
     : Stream.unwrap(Effect.as(despiteOutages(base.store, catchUp.now), stream))

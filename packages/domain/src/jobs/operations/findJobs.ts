@@ -20,7 +20,10 @@ import type { Job, State } from "../types/JobTypes.ts"
 import type { Criteria, Search } from "./bulkSteps.ts"
 import { decodeValue, type JobQueue } from "./JobQueue.ts"
 
-/** Entries of the first stretch, whose size is not known yet, and of the longest. */
+/**
+ * How many entries the first stretch has, and any stretch at most. The first is short, because the size of the entries
+ * is not known yet.
+ */
 export const stretchEntries = { first: 16, max: 2_048 }
 
 const isWithin = (period: Criteria["added"], millis: number | undefined): boolean =>
@@ -96,8 +99,8 @@ export const testValues = <A>(
 }
 
 /**
- * Implements `list` with a filter. A job whose value `where` can't get is in the result, where it is marked as unreadable.
- * `show` converts the jobs of a stretch.
+ * Implements `list` with a filter. If this process can't decode the value of a job, `where` can't test it. Such a job
+ * is included in the result, and marked as unreadable. `show` converts stored jobs into what the caller gets.
  */
 export const findJobs = Effect.fnUntraced(function* <A, J>(
   queue: JobQueue<A>,
@@ -120,7 +123,8 @@ export const findJobs = Effect.fnUntraced(function* <A, J>(
         base.operation("list", (tx) => readStretch(tx, cells, criteria, { ...range, limit }))
       const { found, last, nextLimit } = yield* inSmallSteps(entries, read)
       const some = pageOf(found, where === undefined ? limit - page.length : entries, ({ bytes }) => bytes)
-      // Workers may take the first jobs meanwhile. This transaction reads a fixed set of keys, so its conflicts end.
+      // A second transaction reads the jobs that were found, with their values, and tests them again. Workers may take
+      // these jobs meanwhile. But the set of keys is fixed and taken jobs drop out, so the conflicts come to an end.
       const open = base.operation("list", (tx) => {
         const keys = some.map(({ key }) => key)
         tx.prefetch([...keys, ...cells.valueKeys(some.map(({ job }) => job))], [])

@@ -28,7 +28,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
   return {
     id,
     ...(record.name !== undefined && { name: record.name }),
-    // The cast is right, because callers never pass a `used` record.
+    // The cast is right, because callers never pass a `used` record, which only reserves the id of a job that is gone.
     state: record.state as State,
     ...shownValue(queue, tx, stored),
     result: optionOf(tx, results, id, record.result),
@@ -56,6 +56,7 @@ export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined
   queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
     const first = findAddedJob(queue, tx, id)
     if (first === undefined || first.record.state === "used") return Option.none()
+    // If a second job with this id waits to run after the first, the caller gets that newer one.
     return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
   })
 

@@ -29,7 +29,10 @@ import { findJob, type JobQueue } from "./JobQueue.ts"
 /** Fails unless the caller may change jobs in all these queues. */
 export type RequireQueues = (names: ReadonlyArray<string>) => Effect.Effect<void, StoreError, any>
 
-/** A job of the flow. `links` lead to its parents within the flow, so the root has none. */
+/**
+ * A job that belongs to the flow, called a *member* in this file. `links` lead to its parents within the flow, so the
+ * root has none.
+ */
 interface Member extends JobRef {
   readonly links: Array<ParentLink>
   readonly children: Array<Member>
@@ -85,8 +88,8 @@ class Flow {
   }
 
   /**
-   * Returns the children that have neither completed nor gone. The cell of a child that ends during these reads moves
-   * to a higher key, so none is missed.
+   * Returns the children that have neither completed nor been removed. The parent has a cell for each child, and these
+   * are read in pages. When a child ends meanwhile, its cell moves to a higher key, so no child is missed.
    */
   private openChildren(parent: Member) {
     return Effect.gen({ self: this }, function* () {
@@ -110,7 +113,10 @@ class Flow {
     })
   }
 
-  /** Returns the jobs of the flow, each after all its parents. A job that has completed needs nothing below it. */
+  /**
+   * Finds the jobs of the flow whose root has this id, and returns each after all its parents. It leaves out a job that
+   * has completed, and does not look at that job's children.
+   */
   members(id: string) {
     return Effect.gen({ self: this }, function* () {
       const queue = this.queue
@@ -144,7 +150,7 @@ class Flow {
     })
   }
 
-  /** Returns the members that it has changed. */
+  /** Retries the members that are dead or cancelled, and returns these. */
   retry(members: ReadonlyArray<Member>) {
     return this.change(members, "prefetchStarts", (tx, states, job) => {
       if (job.record.state !== "dead" && job.record.state !== "cancelled") return false
@@ -153,7 +159,9 @@ class Flow {
     })
   }
 
-  /** Returns the members that it has changed. */
+  /**
+   * Cancels the members that are not done, except those that another parent still needs. Returns the cancelled ones.
+   */
   cancel(members: ReadonlyArray<Member>) {
     return this.change(members, "prefetchEnds", (tx, states, job, { links }) => {
       if (isDone(job.record) || job.record.cancel !== undefined) return false
@@ -164,7 +172,10 @@ class Flow {
     })
   }
 
-  /** Whether a parent still needs a job. Its parents within the flow were cancelled before, unless they are needed, too. */
+  /**
+   * Whether a job has a parent that still waits for it, for example one outside the flow. Its parents within the flow
+   * were cancelled earlier, unless they are still needed themselves.
+   */
   private isNeeded(tx: TxView, { name }: JobStates, { id, record }: StoredJob): boolean {
     return (record.parents ?? []).some((link) => {
       if (!Flows.isPending(tx, link, { queue: name, id })) return false

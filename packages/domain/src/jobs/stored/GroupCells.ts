@@ -1,8 +1,10 @@
 /**
- * The cells that follow from the jobs of a group. A group lets only so many of its jobs run at once: each of these has
- * a *slot*, and the others are in the group's *wait queue*. This file has the cells of the slots, and those that count
- * the other jobs. It also has the key of each group's *gate*, the cell with its pause and its rate limit. `JobCells`
- * keeps them in step with the jobs. A group without unfinished jobs has none of them.
+ * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run at
+ * once. Each of these has a *slot*, and the others are in the group's *wait queue*.
+ *
+ * There is a cell for each slot, and there are cells that count the other jobs. `JobCells` keeps them in step with the
+ * jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
+ * cell with its pause and its rate limit.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -16,7 +18,10 @@ import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
 /** The part of a transaction that writes derived cells. */
 export type Writes = Pick<TxView, "set" | "add" | "delete">
 
-/** A slot of a group, and the job that has it. A pause finds the group's jobs in the waiting list by these. */
+/**
+ * A slot of a group, and the job that has it. When a group is paused, its slots tell where its jobs are in the waiting
+ * list.
+ */
 export interface Slot {
   readonly group: string
   readonly slot: number
@@ -24,7 +29,7 @@ export interface Slot {
   readonly place: Place
   readonly concurrency: number
   readonly added: number
-  /** Set while the group's gate holds the job back: since when the job has waited. */
+  /** Only set while the group's gate holds the job back. It is the time at which the job began to wait. */
   readonly heldSince?: number | undefined
 }
 
@@ -86,8 +91,11 @@ export class GroupCells {
   }
 
   /**
-   * Returns the range of a group's slots. It is read in reverse for the sake of the prefetch. In a second forward read,
-   * the journal would skip the empty beginning of the range. That would be another range than the one that was fetched.
+   * Returns the range of a group's slots.
+   *
+   * The range is reversed so that each read in a transaction asks for the same range, which a prefetch can then cover.
+   * When a range is read forwards a second time, the journal skips the beginning that it knows to be empty. That
+   * shorter range would not match the one that was prefetched.
    */
   slotRange(group: string): Range {
     return { ...keysAfter(this.slots + encodePart(group)), reverse: true }

@@ -3,11 +3,13 @@
  * `JobStates.ts` decides what follows from a change.
  *
  * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its *record*: its
- * state, priority, times and so on. A worker thus gets its jobs with the reply to its take, and the entry's version
- * alone shows that a run still has its job. Two more cells exist only where needed:
+ * state, priority, times and so on. So the reply to a worker's take has all that the worker needs. Every change of a
+ * job rewrites its entry, so an unchanged version proves that the job still belongs to its run. Two more cells exist
+ * only where needed:
  *
- * - A *locator* under the job's id says where the entry is. A job that is at the position that its id ends with has
- *   none (`generatedIds.ts`). The store's take changes no locator, so a job that should be waiting may be active.
+ * - A *locator* under the job's id says where the entry is. A generated id ends with the job's priority and time
+ *   (`generatedIds.ts`), which give its key in the waiting list. Such a job needs no locator while it waits or runs at
+ *   that position. A take does not change the locator, so a job whose locator says "waiting" may be active.
  * - A large value has a cell of its own, which no change of state touches.
  */
 import type { Cell, Range } from "../../core/commits/Commit.ts"
@@ -107,6 +109,7 @@ interface JobPage {
   readonly isMore: boolean
 }
 
+/** The empty value of index cells, whose keys say everything. */
 export const marker = new Value(encodeString("", 0))
 
 /** Names a worker among those of all processes. `slot` is unique within the session. */
@@ -165,6 +168,7 @@ export class JobCells extends JobKeys {
       tx.prefetch([key, this.next + encodePart(id)], isWaiting ? [this.runsOf(key)] : [])
     const value = tx.get(key)
     if (value !== undefined) return this.jobAt({ key, value })
+    // The job is not in the waiting list, so a worker may have taken it.
     const [active] = isWaiting ? tx.range(this.runsOf(key)) : []
     return active && this.jobAt(active)
   }
@@ -193,7 +197,10 @@ export class JobCells extends JobKeys {
     return locator && (jsonOf(locator) as Place)[0]
   }
 
-  /** Returns the serial of a job that has a locator and is not active. Its entry stays out of the read set. */
+  /**
+   * Returns the *serial* of a job, the number that tells the jobs of one id apart, without adding its entry to the read
+   * set. Returns `undefined` if the job has no locator, or is active.
+   */
   peekSerial(tx: TxView, id: string): number | undefined {
     const key = this.located(tx, this.jobs, id)
     const [entry] = key === undefined ? [] : tx.peek({ start: key, end: successor(key), limit: 1 })
@@ -212,7 +219,7 @@ export class JobCells extends JobKeys {
     return locator && this.keyAt(id, jsonOf(locator) as Place)
   }
 
-  /** Returns the key of the waiting entry that an id ends with. */
+  /** Returns the key that a job with a generated id has at its first position in the waiting list. */
   private firstKey(id: string): Key | undefined {
     const position = firstPosition(id)
     return position && this.keyAt(id, ["waiting", position.priority, position.ready])
@@ -232,8 +239,8 @@ export class JobCells extends JobKeys {
   }
 
   /**
-   * Fetches `ranges`, `keys`, and all that `getJob` and `nextOf` will read of these jobs. That takes one round trip, a second if some of
-   * them have a locator, and a third if some are active or have a next job.
+   * Fetches `ranges`, `keys`, and all that `getJob` and `nextOf` will read of these jobs. That takes one round trip, a
+   * second if some of them have a locator, and a third if some are active or have a next job.
    */
   static prefetchJobs(
     tx: TxView,
@@ -340,6 +347,7 @@ export class JobCells extends JobKeys {
       else tx.set(this.schedules + encodePart(after.id), marker)
     }
     const was = before?.record.state
+    // Waiting and active jobs share one counter, so a move between these two states changes no count.
     if (was !== state && !(was !== undefined && isTaken(was) && isTaken(state))) {
       if (was !== undefined) this.adjustCount(tx, was, -1)
       this.adjustCount(tx, state, 1)
@@ -370,7 +378,10 @@ export class JobCells extends JobKeys {
     this.adjustCount(tx, job.record.state, 1)
   }
 
-  /** Moves a large value that a job is given into a cell of its own. Returns the job as its entry has it. */
+  /**
+   * If `job` comes with a large value, writes that value to a cell of its own. Returns the job as its entry will store
+   * it.
+   */
   private storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
     const { id, record, value } = job
     if (value === undefined) return job
@@ -426,7 +437,10 @@ export class JobCells extends JobKeys {
     tx.prefetch([...counters], [{ start: this.lists.active, end: prefixEnd(this.lists.active) }])
   }
 
-  /** Active jobs are few, so this counts their entries, and subtracts them from the counter of the waiting jobs. */
+  /**
+   * Returns the number of jobs in a state. Waiting and active jobs share one counter, because a take changes no
+   * counter. Active jobs are few, so this counts their entries. The rest of that counter are the waiting jobs.
+   */
   count(tx: TxView, state: State): number {
     if (state === "active") return tx.range({ start: this.lists.active, end: prefixEnd(this.lists.active) }).length
     return tx.counter(this.counterKey(state)) - (state === "waiting" ? this.count(tx, "active") : 0)
@@ -497,14 +511,14 @@ export class JobCells extends JobKeys {
     return this.lists[state] + encodePart(millis + 1)
   }
 
-  /** Returns the worker that is the scheduler now, if there is any. */
+  /** Returns the worker that is the *scheduler* now, if there is any: the one that makes delayed jobs ready. */
   schedulerOf(tx: TxView): WorkerName | undefined {
     const stored = tx.get(this.scheduler)
     return stored && (jsonOf(stored) as WorkerName)
   }
 }
 
-/** Returns a record without the fields that end with a run: its debounce, progress, session, start time and wait. */
+/** Returns a record without the fields that lose their meaning when a run ends. */
 export const withoutRun = ({
   dueBy: _0,
   progress: _1,

@@ -3,9 +3,10 @@
  * (state, priority, times and so on), in the list of its state. Beside the states there is the list `used`, for jobs
  * that are gone, but whose id or result is still kept. The key of the entry follows from the record.
  *
- * A take must not conflict, so the store itself moves entries from the waiting list to the active list. The store can't
- * change an entry in that step. So in these two lists the key has the state, the priority, the time and the run, and
- * the stored record leaves them out.
+ * A worker's *take* of waiting jobs must not conflict with other workers. So the store itself moves the entries from
+ * the waiting list to the active list. In that step it can change an entry's key, but not its content. Therefore in
+ * these two lists the state, the priority, the time, and a run's session and start are only in the key. The stored
+ * record leaves them out.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -30,7 +31,10 @@ export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
 
 type List = JobRecord["state"]
 
-/** The list of an entry, and the parts of its key before the id. An active job has the place in which it has waited. */
+/**
+ * Where an entry is: its list, and the parts of its key before the id. An active job still has the place that it had in
+ * the waiting list.
+ */
 export type Place =
   | readonly ["waiting", priority: number, ready: number]
   | readonly ["blocked", group: string | null, position: number]
@@ -44,7 +48,10 @@ const keysOfLists = (prefix: Key) =>
 /** Bytes of a number in a key. */
 const numberLength = 9
 
-/** In the waiting and the active list, this precedes a whole id. Without it, the position is the end of the id. */
+/**
+ * A generated id ends with the job's priority and time. Keys in the waiting and the active list have these two already,
+ * so they store only the rest of such an id. Any other id is stored whole, after this marker.
+ */
 const wholeId = encodePart(true)
 
 /** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
@@ -60,10 +67,13 @@ export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: Lis
  */
 export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
-/** Whether the store moves entries into or out of a list. */
+/** Whether a list is one of the two between which a take moves entries. */
 export const isTaken = (state: List): state is "waiting" | "active" => state === "waiting" || state === "active"
 
-/** Whether a due job may become ready before earlier ones. A job that has yet to join its group must keep its order. */
+/**
+ * Whether a due job may become ready ahead of jobs that were due earlier, because of its priority. A job of a group may
+ * not until it has a slot there (`groups.ts`), because jobs must join their group in order.
+ */
 export const mayPass = ({ group, slot }: JobRecord): boolean => group === undefined || slot !== undefined
 
 /** Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time. */
@@ -75,7 +85,7 @@ export const placeOf = (at: ListPosition): Place => {
   return [state, state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!]
 }
 
-/** The fields of a waiting or active job that the key of its entry has. */
+/** Whether a field of a waiting or active job follows from the key of its entry, and so need not be stored. */
 const isInKey = (field: string, { added, ready }: JobRecord): boolean =>
   field === "added" ? added === Math.floor(ready) : keyFields.has(field)
 
@@ -84,13 +94,14 @@ const keyFields = new Set(["state", "priority", "ready", "session", "started"])
 /** Returns the value of a job's entry. */
 export const entryOf = ({ record, value }: StoredJob): Value => {
   if (!isTaken(record.state)) return encodeJob({ record, value })
-  // A rest pattern would cost six times as much.
+  // Copies the fields that are not in the key. Destructuring with `...rest` would be six times slower than this loop.
   let rest: Record<string, unknown> | undefined
   let field: keyof JobRecord
   for (field in record) if (record[field] !== undefined && !isInKey(field, record)) (rest ??= {})[field] = record[field]
   return encodeJob({ record: rest ?? plainRecord, value })
 }
 
+/** Returns the part of a key that is the same in the waiting and the active list: priority, time and id. */
 const takenPart = (id: string, position: Position): Key => {
   const short = idWithout(id, position)
   const idPart = short === undefined ? wholeId + encodePart(id) : encodePart(short)
@@ -127,7 +138,10 @@ export class JobKeys {
   readonly failingCounter: Key
   /** `(name, null, "set aside", since, time, id)`: an index of the delayed jobs that a process could not read. */
   readonly setAside: Key
-  /** `(name, null, "set aside jobs", wakeKey)`: the counter of the cells in `setAside`, on the channel of `scheduler`. */
+  /**
+   * `(name, null, "set aside jobs", wakeKey)`: the counter of the cells in `setAside`. It is a wake key with the same
+   * channel as `scheduler`.
+   */
   readonly setAsideCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
@@ -178,7 +192,10 @@ export class JobKeys {
     return this.urgent + encode([record.priority, record.ready, id])
   }
 
-  /** Returns the key of a job in the index of failing jobs. Its failures include those before a `retry`. */
+  /**
+   * Returns the key of a job in the index of failing jobs. The index sorts by the number of all failures of a job,
+   * including those before a `retry`.
+   */
   failingKey({ id, record: { failure, logged = 0, state } }: StoredJob): Key | undefined {
     return state === "delayed" && failure !== undefined ? this.failing + encode([logged, id]) : undefined
   }

@@ -1,7 +1,7 @@
 /**
  * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. That value has the job's *record* as
  * JSON, with its state, priority and so on, and then the value that its handler gets. A value that this process has
- * made keeps both as objects. So they are never decoded here, and the bytes are made only when a store needs them.
+ * made keeps both as objects. So this process never has to decode it, and encodes it only when a store needs bytes.
  *
  * | bytes | content |
  * |---|---|
@@ -28,11 +28,14 @@ export interface JobRecord {
   readonly ended?: FinishedState | undefined
   /** Tells the jobs of one id apart. Each has a higher serial than the one before (`outcomes.ts`). `undefined` means 0. */
   readonly serial?: number | undefined
-  /** The serial of a next job that was cancelled with this job. Whoever waits for it gets this job's outcome. */
+  /**
+   * If a next job (see `hasNext`) was cancelled together with this job, this is its serial. Callers that wait for that
+   * next job get this job's outcome.
+   */
   readonly lastSerial?: number | undefined
   /** Set if the job's value has a cell of its own: the size of that value. */
   readonly valueBytes?: number | undefined
-  /** The kind of job. Code that knows no Schema could not find it in the value. */
+  /** The kind of job. It is stored here, so that code without the value's Schema can search and count by it. */
   readonly name?: string | undefined
   readonly priority: number
   readonly added: number
@@ -40,7 +43,10 @@ export interface JobRecord {
   readonly ready: number
   /** The time from which the delay or backoff of a delayed job counts. A job with a date, and a schedule, have none. */
   readonly delayedAt?: number | undefined
-  /** Set while the job is delayed because a process could not read it: the `ready` with which it has waited. */
+  /**
+   * Only set while the job is delayed because a process could not read it. It is the job's earlier `ready`, by which
+   * the job gets its old position back.
+   */
   readonly setAside?: number | undefined
   /** Hashes of the sessions whose handlers could not read the job's work (`SetAsideJobs.ts`). */
   readonly triedBy?: ReadonlyArray<number> | undefined
@@ -51,7 +57,7 @@ export interface JobRecord {
   readonly crashes?: number | undefined
   /** How often a handler of the job was interrupted since its last new checkpoint. `undefined` means 0. */
   readonly interruptions?: number | undefined
-  /** The same for how often a handler has put it off. */
+  /** How often a handler has postponed the job since its last new checkpoint. `undefined` means 0. */
   readonly postponements?: number | undefined
   readonly failure?: string | undefined
   /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
@@ -84,7 +90,7 @@ export interface JobRecord {
   readonly scheduled?: number | undefined
   /** Set if the next time of the job's schedule has come. The job is dead if it fails or crashes again. */
   readonly isLastAttempt?: boolean | undefined
-  /** The job's deadline, and the time beyond which no debounce delays it (`deadlines.ts`). */
+  /** The job must start by `startBy`. A debounce can't delay it beyond `dueBy` (`deadlines.ts`). */
   readonly startBy?: number | undefined
   readonly dueBy?: number | undefined
   /** The job is dead after so many attempts at the latest. */
@@ -97,19 +103,19 @@ export interface JobRecord {
   readonly follows?: Follows | undefined
   readonly group?: Group | undefined
   /**
-   * The job's slot in its group. A job without a slot has a `position` in the group's wait queue instead. A job that is
-   * still delayed or waits for children has neither (`groups.ts`).
+   * A group has one numbered *slot* for each of its jobs that may run at once. A job without a slot has a `position` in
+   * the group's wait queue instead. A job that is still delayed or waits for children has neither (`groups.ts`).
    */
   readonly slot?: number | undefined
   readonly position?: number | undefined
-  /** Whether the job has a slot, but the gate of its group holds it back (`gates.ts`). */
+  /** Whether the job has a slot, but its group's pause or rate limit holds it back (`gates.ts`). */
   readonly isHeld?: boolean | undefined
   /** Since when the job has waited for its group. Set when that wait gives the job a later `ready`. */
   readonly since?: number | undefined
   /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
-  /** The parents that have an outcome of this job. They wait again if the job is retried in time. */
+  /** The parents that were told how this job ended. If it is retried before they go on, they wait for it again. */
   readonly told?: ReadonlyArray<ParentLink> | undefined
 }
 
@@ -193,6 +199,7 @@ class JobValue extends Value {
     const end = start + textBytes
     content.value?.copyTo(target, end)
     target[at] = codecBytes.job
+    // The header repeats the schema number from the header of the job's value, which was just copied to `end`.
     for (let i = 1; i < headerBytes; i++) target[at + i] = content.value === undefined ? 0 : target[end + i]!
     for (let i = 1; i <= lengthBytes; i++) target[start - i] = textBytes >>> (8 * i - 8)
     writeText(target, start, text, textBytes)
@@ -212,6 +219,7 @@ export const decodeJob = (stored: Value): JobContent => {
   for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
   const end = start + length
   if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
+  // The only JSON object of two bytes is `{}`.
   const record: JobContent["record"] =
     length === 2 ? plainRecord : JSON.parse(decoder.decode(bytes.subarray(start, end)))
   // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.

@@ -120,7 +120,10 @@ export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   return rateLimit === undefined ? { key, concurrency } : { key, concurrency, rateLimit: rateOf(rateLimit) }
 }
 
-/** Returns the default name of a job: the `_tag` of its value. A long tag is cut, because the value is valid. */
+/**
+ * Returns the default name of a job: the `_tag` of its value. A tag that is too long is cut, because it is no reason to
+ * refuse a valid value.
+ */
 export const tagOf = (value: unknown): string | undefined =>
   hasProperty(value, "_tag") && typeof value._tag === "string" && value._tag !== ""
     ? value._tag.slice(0, maxJobNameCharacters).toWellFormed()

@@ -37,7 +37,10 @@ import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
 
-/** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
+/**
+ * The part of `Run` that a handler in a thread gets. The thread has no store. It sends each call to the worker's
+ * process, where the call is a transaction of its own.
+ */
 export type ThreadRun<R = never, C = unknown> = Pick<
   Run<unknown, R, C>,
   | "attempts"
@@ -55,6 +58,7 @@ export type ThreadRun<R = never, C = unknown> = Pick<
 /** How long an interrupted thread has for its finalizers, unless `Worker.CloseTimeout` is provided. */
 const defaultCloseTimeout = Duration.seconds(1)
 
+/** The JSON codec for the errors that the worker's process sends back to a thread. */
 const CallError = /* @__PURE__ */ JsonCodec.of(/* @__PURE__ */ Schema.Union([JobLost, StoreError]))
 
 /** One thread, as its worker sees it. */
@@ -164,6 +168,7 @@ export const handler = <A, B, F, C>(
       const [thread] = idle
       return thread !== undefined && idle.delete(thread) ? Effect.succeed(thread) : spawn
     })
+    // A thread is reused only if it has reported the end of its handler, and is still alive. Otherwise it is ended.
     const release = (thread: Thread, exit: Exit.Exit<Ending, unknown>) =>
       Exit.isSuccess(exit) && thread.fiber.pollUnsafe() === undefined
         ? Effect.sync(() => void idle.add(thread))

@@ -4,31 +4,41 @@ import type * as Duration from "effect/Duration"
 import type * as JobSchemas from "./JobSchemas.ts"
 
 /**
- * What a parent does if a child has no result. `wait`: while the child is dead, the parent stays blocked, so `retry` of the
- * child continues the flow. If the child is cancelled or removed, the parent is dead. `continue`: the parent starts in
- * any case, and sees what has happened.
+ * What a parent does if a child has no result.
+ *
+ * - `wait`: while the child is dead, the parent stays blocked, so `retry` of the child continues the flow. If the child
+ *   is cancelled or removed, the parent is dead.
+ * - `continue`: the parent starts in any case, and sees what has happened.
  */
 export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
 
 /**
- * What `add` does if a job with its id waits, is delayed or is blocked. `keep`: nothing. `replace`: that job gets the new
- * value and options, and all its attempts. It keeps its time, its parents and children, and its place in its group.
- * `debounce`: the same, but it starts after the new `delay`, or `at` the new time, and joins its group then.
+ * What `add` does if a job with its id waits, is delayed or is blocked.
+ *
+ * - `keep`: nothing. The new value is dropped.
+ * - `replace`: that job gets the new value and options, and its count of attempts begins anew. It keeps its time, its
+ *   parents and children, and its place in its group.
+ * - `debounce`: like `replace`, but the job starts after the new `delay`, or `at` the new time, and joins its group
+ *   then.
  */
 export type OnDuplicate = typeof JobSchemas.OnDuplicate.Type
 
 /**
- * The id of a job, and what has become of the value. `added`: it is a new job. `kept`: it was dropped, because of
- * `onDuplicate` or `uniqueFor`. `replaced`, `debounced`: the job that was there has it now. `next`: a job with this id has
- * started, and the value runs when that is done, unless a newer one is added before.
+ * The id of a job, and what has become of the value that you added.
+ *
+ * - `added`: it is a new job.
+ * - `kept`: the existing job was kept and the value dropped, because of `onDuplicate` or `uniqueFor`.
+ * - `replaced`, `debounced`: the existing job has the value now.
+ * - `next`: a job with this id has started. The value runs when that job is done, unless a newer value replaces it
+ *   first.
  */
 export type Added = typeof JobSchemas.Added.Type
 
 /** The options of a job, whether `add` or a schedule adds it. */
 export interface JobOptions {
   /**
-   * The kind of job, in 1 to 100 characters. Plots, problems and filters go by it, so put no id into it. Default: the
-   * `_tag` of the value, if it has one.
+   * The kind of job, in 1 to 100 characters. Plots, reports of problems and filters group jobs by name, so don't put an
+   * id into it. Default: the `_tag` of the value, if it has one.
    */
   readonly name?: string | undefined
   /** Jobs with a lower number start first. Default: 0. */
@@ -58,8 +68,9 @@ export interface JobOptions {
    */
   readonly maxAttempts?: number | undefined
   /**
-   * No attempt starts later than this after the job's time, which is when it was added, its `delay` is over, or its
-   * schedule was due. The job is dead instead. `retry` lifts this deadline, and so does a checkpoint. Default: none.
+   * A deadline for starting, counted from when the job is first due: when it was added, when its `delay` is over, or
+   * the time of its schedule. If an attempt would start later, the job is dead instead. `retry` lifts this deadline,
+   * and so does saving a checkpoint. Default: none.
    */
   readonly startWithin?: Duration.Input | undefined
 }
@@ -71,9 +82,15 @@ export interface AddOptions extends JobOptions {
    * replaced by a new one. Default: a new id.
    */
   readonly id?: string | undefined
-  /** Default: `keep`. A job with `children` can neither replace nor follow one that is not done (`InvalidInput`). */
+  /**
+   * What happens if a job with this id is waiting. Default: `keep`. If a job with `children` would replace a job that
+   * is not done, or run after it under the same id, `add` fails with `InvalidInput`.
+   */
   readonly onDuplicate?: OnDuplicate | undefined
-  /** With `debounce`: the job is due at the latest this long after the first of the values that it replaces. */
+  /**
+   * Limits how long `debounce` can keep delaying a job. The job is due at the latest this long after its first value
+   * was added.
+   */
   readonly maxWait?: Duration.Input | undefined
   /**
    * How long `add` ignores this id from now on, even if the job runs or is done. `Duration.infinity` means forever.

@@ -11,21 +11,22 @@ const Max = Schema.Int.check(Schema.isGreaterThan(0))
 /** What was set for a queue while it runs. A limit that is missing comes from the options of `make`. `null` is no limit. */
 export const Controls = Schema.Struct({
   isPaused: Schema.Boolean,
-  /** When the hold ends, in milliseconds since 1970. */
+  /** When the pause that `hold` has begun ends, in milliseconds since 1970. */
   heldUntilMillis: Schema.optionalKey(Schema.Finite),
   maxActive: Schema.optionalKey(Schema.NullOr(Max)),
   rateLimit: Schema.optionalKey(Schema.NullOr(Rate))
 })
 export type Controls = typeof Controls.Type
 
-/** Limits in the place of the options of `make`. `null` is no limit. */
+/** Limits that override the options of `make`. `null` is no limit. */
 export interface Limits {
   readonly maxActive?: number | null | undefined
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | null | undefined
 }
 
 /**
- * Each of these reads and writes one cell, and holds for all processes, also for those that start later.
+ * The *controls* of a queue: its pause and its limits. They are stored in one cell, and apply to all processes, also to
+ * those that start later.
  *
  * A change of the controls makes the next take of each worker conflict once.
  *
@@ -40,7 +41,7 @@ export interface QueueControls<out R> {
    */
   readonly pause: Effect.Effect<void, StoreError, R>
   /**
-   * Ends a pause and a hold.
+   * Ends a pause, whether `pause` or `hold` has begun it.
    *
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
@@ -71,8 +72,10 @@ export interface QueueControls<out R> {
 }
 
 /**
- * The controls and the counts of one group. They act as those of the queue do, in all processes, and leave all other
- * groups alone. The controls of the queue apply in addition. A group needs no jobs to be paused.
+ * The controls and the counts of one group. They work like the controls of the queue, in all processes, but affect only
+ * this group. The controls of the queue apply in addition. You can pause a group that has no jobs yet.
+ *
+ * A group has `concurrency` *slots*. A job has one from when it is its turn until it is done.
  *
  * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and `delayed`
  * during a hold or at the rate limit.
@@ -101,8 +104,8 @@ export interface JobGroup<out R = Store> {
    */
   readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
   /**
-   * Sets a rate limit in the place of the one that the group's jobs were added with. `null` is no limit. Without
-   * `rateLimit`, that of the jobs counts again.
+   * Overrides the rate limit that the group's jobs were added with. `null` is no limit. If you leave out `rateLimit`,
+   * the limit of the jobs applies again.
    *
    * - Cost: as `pause`.
    */

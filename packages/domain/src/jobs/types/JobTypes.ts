@@ -22,9 +22,15 @@ import type { NoJobResult } from "./NoJobResult.ts"
 import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 
 /**
- * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, for
- * other jobs of its group, or for an older job with its id. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
- * `cancelled`: `cancel` has ended it.
+ * Where a job is.
+ *
+ * - `waiting`: it can start now.
+ * - `delayed`: it starts later.
+ * - `blocked`: it waits for its children, for other jobs of its group, or for an older job with its id.
+ * - `active`: a handler runs.
+ * - `completed`: its handler has succeeded.
+ * - `dead`: it has failed too often.
+ * - `cancelled`: `cancel` has ended it.
  */
 export type State = typeof JobSchemas.State.Type
 
@@ -90,7 +96,7 @@ export interface Job<out A, out B = unknown> {
   readonly group: (typeof JobSchemas.Group.Type & { readonly position: number | undefined }) | undefined
   /** How many children it has. */
   readonly children: number
-  /** The jobs that wait for it. One that was removed may still be named. */
+  /** The jobs that wait for this job. The list may still name a parent that was removed. */
   readonly parents: ReadonlyArray<JobRef>
 }
 
@@ -126,7 +132,8 @@ export interface Failure<out F = unknown> {
  * - `Started`, `Progress`: a run has begun, or has reported.
  * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
  * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
- * - `Removed`: it was removed, or was kept long enough. None follows if a completed job is not kept at all.
+ * - `Removed`: it was removed by a caller, or because it was kept long enough. If the queue keeps no completed jobs, no
+ *   `Removed` follows `Completed`.
  */
 export type JobEvent = typeof JobSchemas.JobEvent.Type
 
@@ -325,20 +332,24 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: Omit<AddOptions, "children" | "onChildFailure">
   ) => Effect.Effect<SqlCall, StoreError, R>
   /**
-   * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
-   * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`
-   * if the job is dead, cancelled, refused or gone. A queue without `result` keeps no completed jobs by default, so add the job
-   * with `keepResult`. A job starts only after its commit, so wait outside of the transaction that adds it.
+   * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema
+   * for results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult` if
+   * the job is dead, cancelled or gone, or if SQL has added it and the queue has refused it.
+   *
+   * A queue without `result` keeps no completed jobs by default, so add the job with `keepResult`. A job starts only
+   * after its commit, so wait outside of the transaction that adds it.
    *
    * - Conflicts: changes of the job.
    * - Cost: 1 read at each change of the job, and no polling.
    */
   readonly awaitResult: (id: string) => Effect.Effect<B, NoJobResult | StoreError, R>
   /**
-   * Adds a job at each time of a `Cron` or an interval, once, however many workers there are. By default a time is skipped
-   * while the last job is not done. Replaces the schedule with this id. Fails (`InvalidInput`) if a job that is not done has
-   * it. `remove` ends the schedule. Times that were missed because no worker ran become one job. Give a `Cron` a time zone.
-   * Otherwise that of the worker's machine counts.
+   * Sets a *schedule*, which adds a job at each time of a `Cron` or an interval. Each time gives one job, however many
+   * workers there are. By default a time is skipped while the previous job is not done. Times that were missed because
+   * no worker ran become one job.
+   *
+   * This replaces an earlier schedule with this id, and fails (`InvalidInput`) if the id belongs to a job that is not
+   * done. `remove` ends the schedule. Give a `Cron` a time zone. Otherwise that of the worker's machine counts.
    *
    * - Conflicts: changes of the job or schedule with this id.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
@@ -368,13 +379,15 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: RepeatOptions
   ) => Effect.Effect<void, StoreError, R>
   /**
-   * Sets these schedules, and ends those that an earlier version of your application has declared, and this one has not.
-   * Call it in each process when that starts, and keep the scope open while it runs. Schedules that `repeat` has set, or
-   * a set with another `name`, stay. So `name` is that of your service.
+   * Declares the whole *set* of schedules that your service has. It sets these schedules, and ends those that an
+   * earlier version of your application has declared and this one has not. Call it in each process when that starts,
+   * and keep the scope open while it runs. Use the name of your service as `name`. Schedules of `repeat`, and sets with
+   * another `name`, stay as they are.
    *
-   * A new set takes effect at once. So does an earlier one, unless a deploy was going on within the last ten minutes. It
-   * then waits until no process has declared the present set for five minutes.
-   * So an old process that restarts during a deploy changes nothing, and a rollback works.
+   * A set that was never declared before takes effect at once. So does the set of an earlier version, unless a deploy
+   * was going on within the last ten minutes. In that case the earlier set waits until no process has declared the
+   * present set for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback still
+   * works.
    *
    * - Errors: those of `repeat`. `InvalidInput` without a `name`. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
@@ -440,8 +453,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options: BatchOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
-   * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.
-   * Returns the handler's result once the store has confirmed the end of the run. If the lease was lost, runs the next job.
+   * Waits for one job, and runs it. Returns the handler's result once the store has confirmed the end of the run.
+   *
+   * If the handler fails, this call fails, and the job is retried later. If a cancel interrupts the handler, the call
+   * fails with `JobLost`. If this process loses its lease during the run, the call takes another job and runs that.
    *
    * - Errors: also those of the handler, `JobTimedOut` after the job's time limit, and `InvalidInput` or
    *   `LimitExceeded` if the result can't be stored. The attempt has then failed. After `CommitUnknown`, the job is
@@ -499,7 +514,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * so go on until a page is empty.
    *
    * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes its
-   * state meanwhile may be missing, or appear twice. A job whose value `where` can't get is listed as `unreadable`.
+   * state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the job is
+   * listed as `unreadable`.
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
@@ -543,9 +559,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>
   /**
-   * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due
-   * count, and so do jobs that wait for a group that is not paused. A view does not follow it. It looks only at the first 16 priorities
-   * that have jobs, and at the 128 groups with the oldest jobs among 2,048 that have a slot of their group.
+   * Returns for how many milliseconds the oldest job that could start has been waiting, or 0 if there is none. Delayed
+   * jobs that are due count, and so do jobs that wait for a group that is not paused. A `View` of it does not update.
+   *
+   * To stay cheap, it looks only at the first 16 priorities that have jobs. For groups, it reads up to 2,048 jobs whose
+   * turn in their group has come, and looks at the 128 groups with the oldest of these.
    *
    * - Conflicts: none.
    * - Cost: 1 round trip for the delayed jobs, 1 for each priority, and 1 for groups.
@@ -644,7 +662,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
    * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending. Its parents wait for
-   * it again, unless they have gone on.
+   * it again, unless they have become ready or have completed.
    *
    * **A checkpoint** stays, so the job goes on from there. A completed job has none, and begins anew.
    *

@@ -21,7 +21,10 @@ export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.spaced("1 hour")
 ]).pipe(Schedule.upTo({ times: 35 }))
 
-/** Most steps of a schedule that a process runs to catch up on one job. So many take up to a tenth of a second. */
+/**
+ * Most steps of a schedule that a process runs for the failures of one job that it has missed. That many take up to 100
+ * ms.
+ */
 const maxSteps = 10_000
 
 /**

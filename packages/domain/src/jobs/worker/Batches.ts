@@ -6,9 +6,9 @@
  * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
  * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
  *
- * The take has checked the queue's pause, limits and deadlines, but a job may then wait for its call. So each job that
- * waits is *rechecked* (`recheckBeforeStart.ts`): soon after its take, which may bring the call forward, and again just
- * before the call.
+ * The queue's pause, its limits and the job's deadline were checked when the job was taken. But the job may then wait
+ * for its call. So each job that waits is *rechecked* (`recheckBeforeStart.ts`), twice. The first recheck comes soon
+ * after the take, and may show that the call must begin earlier. The second comes just before the call.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -32,15 +32,19 @@ import { withTimeLimit } from "./timeLimit.ts"
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
 
-/** For this long after a take or a recheck, a job may start without another recheck. Jobs of one take arrive within it. */
+/**
+ * For this many milliseconds after its take or a recheck, a job may start without another recheck. That is long enough
+ * for all jobs of one take to arrive.
+ */
 const freshMillis = 20
 
 /**
- * Gets how long a job has waited for its call. Returns how much longer it may wait, or `null` if it must not start. Both
- * are in milliseconds.
+ * Rechecks a job that has waited `waitedMillis` for its call. Returns how many more milliseconds it may wait, or `null`
+ * if it must not start.
  */
 type Recheck = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
 
+/** A job in a batch. It is *gathered* while it waits for its call. */
 interface Member<A, B, Run> {
   readonly value: A
   readonly run: Run
@@ -69,7 +73,10 @@ interface Limits {
 const noOutcome = (why: string) =>
   Exit.die(new TypeError(`The handler of a batch must return an Exit for each of its jobs, but ${why}`))
 
-/** Returns the outcome of one job. If one outcome is missing, nothing tells whose it is, so all jobs fail. */
+/**
+ * Returns the outcome of one job of a call. If the handler has returned too few or too many outcomes, nothing tells
+ * which belongs to which job, so all jobs fail.
+ */
 const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>, index: number, count: number) => {
   if (Exit.isFailure(exit)) return Exit.failCause(exit.cause)
   const { value } = exit
@@ -91,7 +98,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   /** The jobs that wait for a call, in their order. */
   private readonly gathered = new Set<Member<A, B, Run>>()
   private calls = 0
-  /** Waits until the next call is due. That fiber then runs the call. */
+  /** The fiber that waits until the next call is due, and then runs that call. */
   private next: Fiber.Fiber<unknown, unknown> | undefined
   /** Opens when a job is gathered. */
   private readonly hasGrown = Latch.makeUnsafe()
@@ -147,6 +154,10 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     )
   }
 
+  /**
+   * Called when the fiber of a job is interrupted. A job that is in a call waits for its end. The last one interrupts
+   * it.
+   */
   private leave(member: Member<A, B, Run>): Effect.Effect<void> {
     const { call } = member
     if (call === undefined) {
@@ -187,7 +198,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     }
   })
 
-  /** Ends the runs of the jobs that must not start, as a cancel does. */
+  /** Rechecks these jobs. The run of a job that must not start is interrupted, as by a cancel. */
   private recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
     const began = monotonicMillis(this.clock)
     const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {

@@ -11,8 +11,8 @@ import type { Session } from "../../sessions/sessionContext.ts"
 import { JobLost } from "../types/JobTypes.ts"
 
 /**
- * The runs are looked at in this interval, in milliseconds. So the watch begins when a run has lasted between one and
- * two intervals.
+ * The runs are checked in this interval, in milliseconds. The process begins to watch the store when a run has lasted
+ * through a whole interval, so after 40 to 80 ms.
  */
 const shortRunMillis = 40
 
@@ -38,7 +38,7 @@ interface WatchedRun {
   readonly id: string
   readonly started: number
   readonly fiber: Fiber.Fiber<unknown, unknown>
-  /** The value of `looks` when the run began. If that has risen since, the run was there when the interval began. */
+  /** How many intervals had begun when the run began. The run has lasted through any later interval that has ended. */
   readonly looks: number
 }
 
@@ -90,6 +90,7 @@ class SessionWatch<S extends AnySession> {
     })
   }
 
+  /** Ends when the current runs have ended, and no other long run has appeared after `lingerMillis`. */
   private readonly untilAllAreShort: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     do {
       yield* Fiber.awaitAll(Array.from(this.runs, ({ fiber }) => fiber))
@@ -104,6 +105,7 @@ class SessionWatch<S extends AnySession> {
     this.isRunning = false
   })
 
+  /** Waits for the next change of the session's cancellations, and interrupts the runs that are cancelled. */
   private readonly interruptNext: Effect.Effect<void, never, any> = Effect.suspend(() =>
     Effect.matchCauseEffect(this.next(this.session, this.seen), {
       // The error is ignored, and the watch tries again. If the store stays unreachable, the session is lost, and that
@@ -168,6 +170,7 @@ export class CancelWatch<S extends AnySession> {
     const { id, session, started } = run
     const message = `${this.label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
     return Effect.catchCauseIf(
+      // A race of one effect serves to run the handler in a fiber of its own.
       Effect.raceAllFirst([this.run(run, handler)]),
       (cause) => Cause.hasInterruptsOnly(cause) && this.of(session).hasCancelled(id, started),
       () => Effect.fail(new JobLost({ id, message }))

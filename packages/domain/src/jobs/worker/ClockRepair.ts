@@ -4,9 +4,11 @@
  * clock was ahead: hours, or years.
  *
  * The *scheduler* makes these repairs: the one worker that does the queue's timed work (`Maintenance.ts`). It reads the
- * first delayed job and the queue's controls in each round anyway, so a queue whose clocks are right pays nothing. If
- * that job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong time. If
- * the scheduler has seen the time go back, it goes through the whole list.
+ * first delayed job and the queue's controls in each of its periodic checks anyway. (Such a check is called a *round*
+ * here.) So a queue whose clocks are right pays nothing.
+ *
+ * If that first job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong
+ * time. If the scheduler has seen the time go back, it goes through the whole list.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -35,12 +37,14 @@ export interface Seen {
 const corrected = (record: JobRecord, now: number): JobRecord | undefined => {
   const { delayedAt = now, ready, schedule } = record
   if (ready <= now + maxSkewMillis) return undefined
-  // Nobody knows how much of the delay has passed. It begins again, so that the job can't start early.
+  // The delay began "in the future", so nobody knows how much of it has really passed. It begins again, so that the job
+  // can't start early.
   if (delayedAt > now + maxSkewMillis) return { ...record, ready: ready - (delayedAt - now), delayedAt: now }
   const next = schedule && timeAfter(schedule, now)
   if (next === undefined) return undefined
-  // A clock that is only slightly ahead may have added the jobs for the next few times of a frequent schedule. Going
-  // back would add them twice, so the comparison allows for `maxSkewMillis`.
+  // A schedule whose next time is too far away gets its first time from now on. But a clock that is only slightly ahead
+  // may have added the jobs for the next few times of a frequent schedule. Going back would add them twice, so the
+  // comparison allows for `maxSkewMillis`.
   const first = timeAfter(schedule!, now + maxSkewMillis) ?? next
   return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...record, ready: next }
 }
@@ -60,7 +64,10 @@ export class ClockRepair {
     this.cells = cells
   }
 
-  /** Called in each round of a worker, also while it stands by, because it may be the next scheduler. */
+  /**
+   * Starts a pass through the delayed list if the times look wrong. Every worker calls this in each round, even if it
+   * is not the scheduler, because it may become the scheduler later.
+   */
   notice({ firstDelayed }: Seen, now: number): void {
     const from = this.cells.lists.delayed
     if (now < this.lastMillis - maxSkewMillis) this.pass = { from, isWhole: true }
@@ -79,6 +86,7 @@ export class ClockRepair {
     const key = controlsKey(this.base.name)
     const hasWrongHold =
       controls !== undefined && (storedControls(controls.value).writtenMillis ?? 0) > now + maxSkewMillis
+    // `controlsOf` corrects the hold as it reads it, so writing its result back is the repair.
     if (hasWrongHold)
       return Effect.as(
         this.base.operation("repair", (tx) => writeControls(tx, key, controlsOf(tx, key))),

@@ -2,10 +2,10 @@
  * Takes jobs for one worker, and starts their handlers. It works in *rounds*. Each round is one commit, which completes
  * the jobs whose handlers have succeeded, and takes the next jobs.
  *
- * Workers that read the first jobs would all read the same, and conflict. So a round reads nothing that other workers
- * write, and lets the store choose its jobs. The price is that a worker takes blindly. It learns only from the reply
- * which jobs it has, and must find and requeue them if the round fails. It also has one round in flight at a time, so a
- * completion may wait for the round before it.
+ * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a round reads nothing that
+ * other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply which
+ * jobs it has got. If the round fails, the worker must look for these jobs and requeue them. It also has only one round
+ * in flight at a time, so a completion may wait for the round before it.
  *
  * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
  * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
@@ -19,12 +19,13 @@
  * | `woken` | That wait has ended. | takes, and joins if it asks for several jobs |
  *
  * A take that gets all its jobs leads to `busy`. A take that gets fewer leads to `idle` if it has joined, and else to
- * `unknown`. A round that the limits allow no job leads to `idle`. A failed take or an ended session leads to
- * `unknown`. A worker that has joined and then is `busy` leaves the list in its next round, and wakes another worker
- * instead.
+ * `unknown`. If the queue's limits allow no job, the round leads to `idle`. A failed take or an ended session leads to
+ * `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next round.
+ * It wakes another worker, because it may have received a wake-up that it can't act on.
  *
- * Every round has the queue's controls in its read set, so that a pause is exact. It assumes the cell that it saw last,
- * which costs no round trip. While the queue has a limit, a round must read what that limit counts, and the rounds of
+ * Every round that takes jobs has the cell with the queue's pause and limits (its *controls*) in its read set. So no
+ * job starts once a pause is committed. The round does not fetch that cell. It *assumes* the cell that it saw last, and
+ * the commit checks that. While the queue has a limit, a round must read what that limit counts, and the rounds of
  * different workers can conflict.
  */
 import * as Cause from "effect/Cause"
@@ -91,8 +92,8 @@ interface Round<A, B> {
   readonly count: number
   readonly joinsIdle: boolean
   /**
-   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The round makes
-   * them wait, and so takes them.
+   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The round puts
+   * them back into the waiting list, from which the take of the same commit gets them.
    */
   readonly recalls: ReadonlyArray<Key>
   /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
@@ -113,6 +114,7 @@ interface Round<A, B> {
 
 /** What a round has committed, apart from the jobs that it took. */
 interface RoundResult<A, B> {
+  /** The succeeded jobs that the round could not complete, because they no longer belong to their run. */
   readonly lost: ReadonlyArray<Succeeded<A, B>>
   /**
    * The cell that shows that the session exists. `undefined` if the session has ended, or if the round takes no jobs
@@ -130,7 +132,10 @@ type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown,
 /** The header of this file explains the states. */
 type DispatcherState = "unknown" | "busy" | "idle" | "woken"
 
-/** Whether a take may have stopped at `maxTakenBytes`, and left jobs behind. A job with many parents has a large entry. */
+/**
+ * Whether the store may have ended a take early, at `maxTakenBytes`, although more jobs wait. That can happen if jobs
+ * have many parents, which makes their entries large.
+ */
 const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
   entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
 
@@ -164,7 +169,10 @@ export class Dispatcher<A, B> {
    * after the rounds have been interrupted.
    */
   private readonly fork: Fork
-  /** The same for the handlers of a session. When that ends, they stop without waiting for their commits. */
+  /**
+   * Like `fork`, for the handlers that run under a session. If that session ends, they stop without waiting for their
+   * commits.
+   */
   private readonly forkUnder: (session: Sessions.Session) => Fork
 
   constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
@@ -183,7 +191,7 @@ export class Dispatcher<A, B> {
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, this.concurrency - this.running.size)
     const free = slots?.reserve(this.notify, wanted) ?? wanted
     // The worker was woken for a job, but this process has no free slot. Another process may have capacity. So the
-    // worker goes to `busy`, whose round passes the wake-up on.
+    // worker goes to `busy`, because a round in that state wakes another worker.
     if (wanted > 0 && free === 0 && this.state === "woken") this.state = "busy"
     const mustLeave = this.state === "busy" && this.idleKey !== undefined
     if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
@@ -211,6 +219,7 @@ export class Dispatcher<A, B> {
 
   private runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
+    // The succeeded jobs whose completion is not known to be committed.
     let open = round.succeeded
     const committed = versionedOf(
       base.store,
@@ -228,6 +237,7 @@ export class Dispatcher<A, B> {
       }
       if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(round.session))
       if (exists !== undefined) return this.startTaken(round, allowed, exists, taken?.[0])
+      // The session has ended, so the round took nothing. The next round gets a new session.
       this.state = "unknown"
       return Sessions.renew(base.store, round.session)
     })
@@ -270,6 +280,7 @@ export class Dispatcher<A, B> {
     }
     if (round.leaves !== undefined) {
       cells.idleWorkers.leave(tx, round.leaves)
+      // This worker may have been woken for a job that it won't take, so it passes the wake-up on.
       if (exists === undefined || this.state === "busy") cells.idleWorkers.wakeOne(tx)
     }
     return {
@@ -296,7 +307,8 @@ export class Dispatcher<A, B> {
   /** If the queue has a rate limit, records the starts of the jobs that a round will take. */
   private recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
     const { cells, limits } = this.queue
-    // Jobs that have missed their deadline don't start. If they counted, the jobs behind them would miss theirs, too.
+    // Jobs that have missed their deadline don't start, so they don't count. Otherwise they would use up the rate
+    // limit, and the jobs behind them would miss their deadlines, too.
     const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started)
     limits.recordStarts(tx, () => {
       const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { limit: allowed })]
@@ -331,8 +343,8 @@ export class Dispatcher<A, B> {
       entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
       return open(tx, entries, session)
     })
-    // A job that this process can't decode is written back as delayed. Many such jobs may be too large for one commit,
-    // so this is the fallback.
+    // `open` writes back each job that this process can't decode, as delayed. Many such jobs may be too large for one
+    // commit. In that case each job gets a transaction of its own.
     const oneByOne = () =>
       Effect.map(
         Effect.forEach(entries, (entry) => base.operation("worker.open", (tx) => open(tx, [entry], session))),
@@ -365,6 +377,8 @@ export class Dispatcher<A, B> {
       if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
         this.succeeded.push({ job, result: exit.value })
       else {
+        // A handler may be interrupted although its worker is not stopping and its session is alive. That must not look
+        // like a stop of the worker, so it is reported as `interruptedByItself`.
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
         const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
         this.endAlone(job, isByItself ? interruptedByItself : exit)
@@ -383,26 +397,30 @@ export class Dispatcher<A, B> {
     this.changed.openUnsafe()
   }
 
+  /** Ends a run in a transaction of its own, in the background. */
   private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
     const fiber = this.fork(this.queue.handlers.end(job, exit, this.queue.end))
     this.ending.add(fiber)
     fiber.addObserver(() => this.ending.delete(fiber))
   }
 
+  /** Waits in the background until the worker's cell among the idle workers is deleted, which is its wake-up. */
   private awaitWakeUp(session: Sessions.Session, key: Key): void {
     let hasWaited = false
     const woken = this.queue.base.operation("worker.idle", (tx) => {
       // The only change of this cell is its deletion, so a second read after the wait would only delay the job.
       if (!hasWaited && tx.get(key) !== undefined) throw retry
     })
-    // An operation may run several times before it waits. So the engine says when the wait begins.
+    // The operation may run several times before it really waits, so it can't set the flag itself. The engine calls
+    // `onWait` when the wait begins.
     const onWait = () => void (hasWaited = true)
     this.idleUntil(session, Effect.provideService(woken, OnWait, onWait))
   }
 
   /**
-   * Ends the wait for a wake-up, because this process is about to commit jobs. The round then shares that commit's batch,
-   * which saves two round trips. If it comes too early, it finds nothing, and the worker is idle again.
+   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next round is then sent in
+   * the same batch as that commit, which saves two round trips. If the round comes too early, it finds nothing, and the
+   * worker is idle again.
    */
   readonly expectJobs = (): void => {
     if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
@@ -486,7 +504,8 @@ export class Dispatcher<A, B> {
     this.waiter?.interruptUnsafe()
     for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
     const key = this.idleKey
-    // A worker that a limit holds back has used up its wake-up, so it must pass one on, too.
+    // A worker that waits for a limit may have been woken for a job that it could not take. So it wakes another worker,
+    // too.
     if (key !== undefined || this.controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
         if (key !== undefined) cells.idleWorkers.leave(tx, key)

@@ -74,6 +74,7 @@ export class JobTaker<A> {
       return [{ isPrepared: true }]
     }
     const activeList = cells.lists.active
+    // The first take of a session leaves a cleanup action, which requeues the session's jobs if this process dies.
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
       addCleanup(tx, session, cells)
     }
@@ -112,7 +113,8 @@ export class JobTaker<A> {
       return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
     })
     const values = this.queue.base.values.convertAll(found, ({ job }) => this.valueToRun(tx, job))
-    // No rate limit has counted a job that was late at its take. So that job must not start if the clock has gone back.
+    // The rate limit has not counted a job that was late when it was taken. So such a job must not start, even if the
+    // clock has been set back since. That is why the time of the take counts, too.
     const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
     const late = found.map(({ job }) => job).filter(isLate)
     if (late.length > 0) cells.endLate(tx, late)
@@ -133,6 +135,7 @@ export class JobTaker<A> {
     return this.activeJob(tx, stored, Result.getOrThrow(decodeValue(this.queue, tx, stored)), session, undefined)
   }
 
+  /** Decodes the value of a job. Also fails if this process can't read the job's checkpoint. */
   private valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
     const error = unreadableCheckpoint(tx, this.settings.checkpoint, job)
     return error === undefined ? decodeValue(this.queue, tx, job) : Result.fail(error)

@@ -4,9 +4,11 @@
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
- * stops, dies, or is late. Every worker checks this from time to time. This file calls such a check a *round*, which is
- * not the round that takes jobs. In it, a worker also looks for jobs that another process could not read, and has *set
- * aside* (`SetAsideJobs.ts`).
+ * stops, dies, or is late.
+ *
+ * Every worker checks the queue from time to time, to see whether it must take over or has work as the scheduler. In
+ * this file a *round* is such a check, and not the commit in which a worker takes jobs. In a round, a worker also looks
+ * for jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -124,7 +126,8 @@ export class Maintenance {
 
   /**
    * Makes sure that old jobs are removed even if no process uses the queue any more. It sets a reminder, and stores how
-   * long jobs are kept. So the options of the newest worker count.
+   * long jobs are kept, so that any process can do the removal. Each new worker overwrites these times with its own
+   * options.
    */
   private remind(tx: TxView): void {
     const { name, store } = this.base
@@ -176,8 +179,8 @@ export class Maintenance {
   }
 
   /**
-   * Removes what has *lapsed* in groups: holds that are over, and starts that no rate limit counts any more. Returns
-   * whether more are left to remove.
+   * Cleans up the controls of groups: removes timed pauses that are over, and recorded starts that are too old for the
+   * rate limit. Returns whether more are left to remove.
    */
   private removeLapsed(): Effect.Effect<boolean, StoreError, any> {
     return inSmallSteps(maxTimedJobs, (max) =>
@@ -304,7 +307,8 @@ export class Maintenance {
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
       if (!isDue && (takesOver || wakes)) yield* this.base.operation("keep", prepare)
-      // A new worker would otherwise take jobs that are less urgent than those in the inbox.
+      // A new worker relays the inbox before its first take. Otherwise it could take jobs that are less urgent than
+      // those in the inbox.
       if (isNew && inboxRow !== undefined) yield* this.relay.step
       if (isScheduler) yield* this.relay.notice(inboxRow)
       if (isScheduler && look.recordsDeaths && this.onDead === undefined)
@@ -313,6 +317,8 @@ export class Maintenance {
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
       const isMore = (isScheduler && (yield* this.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
+      // Plan the next round: at once if work is left, soon while jobs wait, and otherwise after a part of the lease. A
+      // worker that stands by also looks again at the moment when the scheduler would count as late.
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -335,6 +341,7 @@ export class Maintenance {
       if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
       if (isScheduler ? !this.isScheduler(tx, name) : this.cells.schedulerOf(tx) === undefined) return
       const next = Math.min(untilMillis, isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
+      // The wait is over if the time has come, or if the clock was set back since the round.
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
       tx.wakeAt(next)
       throw retry
@@ -368,6 +375,7 @@ export class Maintenance {
     const resign = base.operation("resign", (tx) => {
       if (this.isScheduler(tx, name)) tx.delete(this.cells.scheduler)
     })
+    // Each of these duties runs only while this worker is the scheduler, and is interrupted when it loses that role.
     const duties = [this.relay.run(taker?.expectJobs), ...(this.onDead === undefined ? [] : [this.onDead.run])]
     return {
       begin: round(),
@@ -380,7 +388,10 @@ export class Maintenance {
     }
   }
 
-  /** Runs a take that belongs to no worker, with the scheduler's work before and beside it. */
+  /**
+   * Runs a take that belongs to no worker, as that of `process`. The queue may have no scheduler then. So this first
+   * does the work that is due. While the take waits, it also relays the inbox and runs `onDead`.
+   */
   during<A, E>(take: (stopRelay: () => void) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
     const relayed = this.relay.during(take)
     return Effect.andThen(this.runAtTimes, this.onDead?.during(relayed) ?? relayed)

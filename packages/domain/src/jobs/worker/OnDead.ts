@@ -31,7 +31,7 @@ const maxDeaths = 16
 /** A handler that hangs would hold up all later deaths. So it has failed after this many milliseconds. */
 const timeoutMillis = 10_000
 
-/** How long a take waits for the deaths before it, in milliseconds. */
+/** How long `process` waits for `onDead` to handle earlier deaths, before it takes a job anyway. In milliseconds. */
 const beforeTakeMillis = 2_000
 
 /** The backoff doubles from one second to one hour. */
@@ -40,15 +40,19 @@ const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 
 /** How often a worker that is not the scheduler looks for deaths, in milliseconds. */
 const standByMillis = 60_000
 
-/** How long a death waits for a worker with an `onDead`, while only others run. That outlasts a deploy and a rollback. */
+/**
+ * How long a death is kept while the scheduler has no `onDead`, in milliseconds. A week outlasts a deploy and its
+ * rollback.
+ */
 const unwantedMillis = 7 * 24 * 3_600_000
 
 /** Most deaths that one commit removes without a run. */
 const maxUnwanted = 1_000
 
 /**
- * For a scheduler without an `onDead`: removes some deaths that have waited too long, and stops the recording. They would
- * otherwise pile up after the application has given up the option.
+ * Called by a scheduler that has no `onDead`. If the first death has waited for `unwantedMillis`, this removes deaths
+ * without handling them. Once none is left, it stops the recording of new ones. They would otherwise pile up after the
+ * application has given up the option.
  */
 export const removeUnwanted = (
   base: Collection<any>,
@@ -71,7 +75,10 @@ export class OnDead<A> {
   private readonly base: Collection<A>
   private readonly queue: OnDeadQueue
   private readonly handler: DeathHandler<A, any>
-  /** For each engine. Concurrent calls of `process` would otherwise all run the handler, and all but one in vain. */
+  /**
+   * One mutex for each engine. Without it, concurrent calls of `process` would all run the handler for the same death,
+   * and only one of them would commit.
+   */
   private readonly mutexes = new WeakMap<object, Semaphore.Semaphore>()
 
   constructor(base: Collection<A>, onDeadQueue: OnDeadQueue, handler: DeathHandler<A, any>) {
@@ -95,8 +102,8 @@ export class OnDead<A> {
   }
 
   /**
-   * Runs a step before the take of `process`. If `onDead` hangs, a short process might end before the timeout, and
-   * never get a job. So a slow step goes on in the background.
+   * Runs a step before `process` takes a job, but waits for it only for `beforeTakeMillis`. After that the step goes on
+   * in the background. Otherwise, if `onDead` hangs, a short-lived process might end without ever getting a job.
    */
   get stepBeforeTake(): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
@@ -121,14 +128,18 @@ export class OnDead<A> {
     return Effect.forever(Effect.andThen(wait, this.step))
   }
 
-  /** For a worker that stands by. The scheduler may be of a release without an `onDead`, and would leave the deaths. */
+  /**
+   * Waits for `standByMillis`, and handles the deaths that are due. Workers that are not the scheduler repeat this,
+   * because the scheduler may belong to a release without an `onDead`, and then leaves the deaths alone.
+   */
   get standBy(): Effect.Effect<unknown, StoreError, any> {
     return Effect.delay(Effect.repeat(this.step, { while: (isMore) => isMore }), standByMillis)
   }
 
   /**
-   * Handles deaths beside a call of `process`, whose queue may have no worker. If the call fails, its job may be dead, and
-   * its program about to end. So a last step follows.
+   * Handles deaths while `self`, a call of `process`, runs, because its queue may have no worker. If the call fails,
+   * its job may have just died, and the program may be about to end. So one more step runs before the failure is passed
+   * on.
    */
   during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
     const run = Effect.interruptible(outsideTransactions(despiteOutages(this.base.store, this.run, isOutage)))
@@ -136,7 +147,11 @@ export class OnDead<A> {
     return Effect.acquireUseRelease(Effect.forkChild(run), () => withLastStep, Fiber.interrupt)
   }
 
-  /** The same last step for a client, whose failed run `tx` ends. The response to that call must not wait for it. */
+  /**
+   * Starts a step after `tx` has committed. A server calls this in the transaction that ends a client's failed run,
+   * whose job may be dead now. The step runs in the background, so that the response to the client does not wait for
+   * it.
+   */
   stepAfter(tx: TxView): void {
     const started = Effect.forkDetach(Effect.ignore(this.step))
     // The cast is right, because a hook has the services of its transaction.
@@ -154,7 +169,7 @@ export class OnDead<A> {
       onDeadQueue.remove(tx, death)
       return { value }
     })
-    // No caller expects an error of the handler. As a defect, it is a problem in the reports.
+    // No caller could handle an error of the handler. So it becomes a defect, which the reports show as a problem.
     const body = Effect.flatMap(take, (found) =>
       found === undefined
         ? Effect.void

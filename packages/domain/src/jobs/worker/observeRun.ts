@@ -1,5 +1,6 @@
 /**
- * Shows the runs of a job queue from the process of their handlers: a log line for each failure, metrics, and a span.
+ * Makes the runs of a job queue observable, in the process of their handlers: a log line for each failure, metrics, and
+ * a span.
  * Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Cause from "effect/Cause"

@@ -118,7 +118,7 @@ export const runWorker = ({
     })
     const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
     const outages = yield* findOutages
-    // Each loop undoes a step whose outcome is unknown, so it may also be repeated after `CommitUnknown`.
+    // After `CommitUnknown`, a loop undoes whatever its step may have done. So it is safe to repeat the loop then, too.
     const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
       Effect.forever(outages.retry(self, isOutage))
     const running = new Running()

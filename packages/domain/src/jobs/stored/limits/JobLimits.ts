@@ -3,8 +3,8 @@
  * (`maxActive`), and how many may start within a period (`rateLimit`).
  *
  * For the rate limit, the starts are numbered, and the times of the last `max` starts are stored under their numbers.
- * The next job may start when the oldest of these times is a whole period ago. No process counts from a time before
- * the newest of them, so the limit holds if clocks differ or jump.
+ * The next job may start when the oldest of these times is a whole period ago. A process whose clock is behind the
+ * newest of these times counts on from that time instead. So the limit holds if clocks differ or jump.
  */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -22,7 +22,10 @@ export interface StartLimits {
 const isAny = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
 export class JobLimits {
-  /** Key of the cell with the pause, the hold and the limits of `setLimits` (`controls.ts`). Every take reads it. */
+  /**
+   * Key of the cell with the pause, the *hold* (a pause until a time) and the limits of `setLimits` (`controls.ts`).
+   * Every take reads it.
+   */
   readonly controls: Key
   private readonly options: StartLimits
   private readonly activePrefix: Key
@@ -61,7 +64,7 @@ export class JobLimits {
     return isAny(this.current(tx))
   }
 
-  /** Whether `maxActive` jobs are active. They stay out of the read set. */
+  /** Whether `maxActive` jobs are active. The read of the active list does not go into the read set. */
   isFull(tx: TxView): boolean {
     const { maxActive: limit } = this.current(tx)
     const start = this.activePrefix
@@ -114,14 +117,14 @@ export class JobLimits {
   }
 
   /**
-   * Deletes the times of all but the last `max` starts. Called when a new rate limit is set, because a higher limit
-   * before it has stored more times than the new limit will ever delete.
+   * Deletes the times of all but the last `max` starts. Called when a new rate limit is set. Each start deletes only
+   * one old time, so the extra times of an earlier, higher limit would otherwise stay for ever.
    */
   forgetStarts(tx: TxView, max: number): void {
     tx.deleteRange(this.startTimes, this.startTimeKey(tx.counter(this.startCount) - max))
   }
 
-  /** Returns the time by which the rate limit counts. */
+  /** Returns the current time for the rate limit, which is never before the newest recorded start. */
   private now(tx: TxView): number {
     const newest = tx.get(this.startTimeKey(tx.counter(this.startCount) - 1))
     return nowMillisAfter(tx, this.startCount, newest && toCounter(newest))

@@ -5,12 +5,14 @@
  * (`groups.ts`). If it may not start, it keeps its slot and is *held*. It is blocked during a pause, and else delayed
  * until the gate may open. Then it tries the gate again.
  *
- * A gate is one cell, which is absent in most groups. Every pass has it in its read set, and a change of the controls
- * takes the group's waiting jobs back (`JobStates.applyGate`). So a pause is exact.
+ * A gate is one cell, which most groups don't have. Each transaction that lets a job through reads that cell. And a
+ * change of the controls takes the group's jobs back out of the waiting list (`JobStates.applyGate`). So no job of the
+ * group starts once a pause is committed.
  *
- * The store's take records nothing, so a start is recorded when its run ends. Until then the job's slot stands for it. A
- * job passes only if fewer than `max` starts lie within the last period, or are still to come. So whenever the workers
- * take these jobs, no period gets more than `max` of them.
+ * For the rate limit, the gate records when jobs have started. A take can't write that, so a start is recorded only
+ * when its run ends. Until then, a waiting or active job is counted through its slot. A job passes only if the starts
+ * within the last period and the starts still to come are together fewer than `max`. So no period gets more than `max`
+ * starts, whenever the workers take these jobs.
  */
 import * as Schema from "effect/Schema"
 import type { Range } from "../../../core/commits/Commit.ts"
@@ -33,7 +35,7 @@ export const Gate = Schema.Struct({
   heldUntil: Schema.optional(Schema.Finite),
   /** Replaces the rate limit that the group's jobs were added with. `null` is no limit. */
   rateLimit: Schema.optional(Schema.NullOr(Rate)),
-  /** The starts of runs that have ended: their times, the oldest first, each with how many it stands for. */
+  /** When the runs that have ended were started: pairs of a time and a number of starts, the oldest first. */
   starts: Schema.optional(
     Schema.Struct({
       keepMillis: Schema.Finite,
@@ -53,12 +55,12 @@ export type Gate = typeof Gate.Type
 type Starts = NonNullable<Gate["starts"]>["times"]
 
 /**
- * Most times in a gate. Beyond that, two neighbours count as starts at the later time. That keeps the limit, and holds
- * jobs back for about 3 % of the period at most.
+ * Most start times that a gate stores. Beyond that, two neighbouring times are merged into the later one. The limit
+ * still holds then, and jobs are held back for about 3 % of the period longer at most.
  */
 const maxTimes = 64
 
-/** A busy group moves its lapse once in this many milliseconds, instead of at each start. */
+/** The lapse is set this many milliseconds later than needed. So a busy group need not move it at each start. */
 const lapseStepMillis = 2_000
 
 const gatesPerRead = 4_096
@@ -67,13 +69,14 @@ const open: Gate = Object.freeze({})
 const marker = fromCounter(0)
 
 /**
- * Returns the present by which a gate counts. All its times refer to this. It follows the fastest clock that has written
- * the gate, so a limit holds if clocks differ, and a clock that comes back does not stop the group.
+ * Returns the current time as this gate sees it. All times in the gate are compared with this. It follows the fastest
+ * clock that has written the gate. So the limit holds if clocks differ, and a clock that is set back does not stop the
+ * group.
  */
 export const nowOf = (tx: TxView, { groups }: JobCells, group: string, { written }: Gate): number =>
   nowMillisAfter(tx, groups.gateKey(group), written)
 
-/** Returns a gate without what has ended. */
+/** Reads the gate of a group. The result leaves out a hold that is over, and starts that are too old to count. */
 export const read = (tx: TxView, cells: JobCells, group: string): Gate => {
   const stored = tx.get(cells.groups.gateKey(group))
   if (stored === undefined) return open
@@ -111,7 +114,10 @@ const rateOf = ({ rateLimit }: Gate, group: Group) =>
 export const hasRate = (tx: TxView, cells: JobCells, group: Group): boolean =>
   rateOf(read(tx, cells, group.key), group) !== undefined
 
-/** Returns the range with the run of a slot's job, if the job has waited or run since before `millis`. */
+/**
+ * Returns the range of the active list in which a slot's job is if it runs. Returns no range if the job became ready
+ * after `millis`, or is neither waiting nor active.
+ */
 const runsBefore = (cells: JobCells, { id, place }: Slot, millis: number): ReadonlyArray<Range> =>
   place[0] === "waiting" && Math.floor(place[2]) <= millis ? [cells.runsOf(cells.keyAt(id, place))] : []
 
@@ -146,13 +152,15 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: 
   const others = cells.groups
     .slotsOf(tx, group!.key)
     .filter((each) => each.slot !== slot && each.place[0] === "waiting")
+  // Returns until when the limit is reached, if the jobs in the other slots start at the times `unrecorded`.
   const untilWith = (unrecorded: ReadonlyArray<number>): number | undefined => {
     const all: Starts = [...recorded, ...unrecorded.map((time) => [time, 1] as const)]
     let count = 0
     const oldest = all.toSorted(([a], [b]) => b - a).find(([, more]) => (count += more) >= rate.max)
     return oldest === undefined || oldest[0] <= begin ? undefined : oldest[0] + rate.perMillis
   }
-  // Reading the runs of the other jobs conflicts with their workers. It is needed only near the limit.
+  // First assume the worst case: all other jobs start now. Only if that reaches the limit are their real start times
+  // read, because these reads conflict with their workers.
   if (untilWith(others.map(() => now)) === undefined) return undefined
   tx.prefetch(
     [],
@@ -167,16 +175,22 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: 
   return untilWith(others.map(earliestStart))
 }
 
-/** A worker sets the start time before it sends its take, and the job may have become ready after that. */
+/**
+ * Returns when a run has started. A worker sets `started` before it sends its take, and the job may have become ready
+ * only after that. So the later of the two times counts.
+ */
 const startOf = ({ ready, started }: JobRecord): number => Math.floor(Math.max(started!, ready))
 
 /** Returns when the hold of a gate ends, by the time of the transaction. */
 export const endOfHold = (tx: TxView, cells: JobCells, group: string, gate: Gate): number | undefined =>
   gate.heldUntil === undefined ? undefined : gate.heldUntil - (nowOf(tx, cells, group, gate) - tx.nowMillis())
 
-/** Returns the record of a job that has a slot and should wait: as it is if the gate is open, and else as held. */
+/**
+ * Lets a job that has a slot try the gate. Returns its record as waiting if the gate is open, and as held otherwise.
+ */
 export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord => {
-  // The jobs that get a slot after a held job have their time from `startMillis`, and must not sort before that job.
+  // A job that was held gets a new `ready` from `startMillis`, as do the jobs that get a slot after it. So these can't
+  // sort before it in the waiting list.
   const record = given.isHeld === undefined ? given : { ...given, isHeld: undefined, ready: startMillis(tx) }
   const { key } = record.group!
   const gate = read(tx, cells, key)
@@ -196,7 +210,7 @@ export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord =
 
 /** Records the start of a run that ends now, if its group has a rate limit. */
 export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void => {
-  // No handler has seen a job that was taken too late.
+  // A job that was taken after its deadline never reached a handler, so it does not count as a start.
   if (missesDeadline(run, run.started!)) return
   const group = run.group!
   const gate = read(tx, cells, group.key)
@@ -212,7 +226,10 @@ export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void =
   write(tx, cells, group.key, { ...gate, written, starts: { keepMillis, times: shortened(times) } })
 }
 
-/** Joins the two neighbours that move the fewest starts by the least time, if there are too many times. */
+/**
+ * If there are more than `maxTimes` times, merges one into the next. It picks the pair for which the number of moved
+ * starts times their distance is least.
+ */
 const shortened = (times: Starts): Starts => {
   if (times.length <= maxTimes) return times
   const costs = times.slice(1).map(([time], i) => (time - times[i]![0]) * times[i]![1])
@@ -242,7 +259,9 @@ export const controlled = (tx: TxView, { groups: { gates } }: JobCells, limit: n
 /** Returns the time of a cell in the list of lapses. */
 export const lapseAt = ({ groups }: JobCells, key: Key): number => decode(key.slice(groups.lapses.length))[0] as number
 
-/** Deletes what has ended in up to `max` gates, so that an idle group leaves nothing. Returns whether more are due. */
+/**
+ * Cleans up to `max` gates whose lapse has come, so that an idle group leaves no cells. Returns whether more are due.
+ */
 export const removeLapsed = (tx: TxView, cells: JobCells, max: number): boolean => {
   const { lapses } = cells.groups
   const due = tx.range({ start: lapses, end: lapses + encodePart(tx.nowMillis() + 1), limit: max })

@@ -76,7 +76,8 @@ export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
  * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits. The
  * lowest limit counts, among the new job and the jobs that have a slot.
  *
- * A group with a held job counts as full. Further jobs would be held, too, and all would try the gate for each start.
+ * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
+ * time that the rate limit allows one start.
  */
 const freeSlot = (taken: ReadonlyArray<Slot>, limit: number): number | undefined => {
   if (taken.length >= limit) return undefined
@@ -109,7 +110,10 @@ const admit = (tx: TxView, cells: JobCells, job: StoredJob, slot: number): void 
   cells.replace(tx, job, { ...job, record: isNext ? record : Gates.pass(tx, cells, { ...record, state: "waiting" }) })
 }
 
-/** Gives the free slots of a group to its next jobs. `first` is the beginning of its wait queue, read with `firstLimit`. */
+/**
+ * Gives the free slots of a group to the first jobs in its wait queue. The caller has read the beginning of that queue,
+ * `first`, with the limit `firstLimit`.
+ */
 const admitAll = (
   tx: TxView,
   cells: JobCells,
@@ -133,7 +137,9 @@ const admitAll = (
   }
 }
 
-/** Gives the free slots of a group to its next jobs, after a job of it is no longer held. */
+/**
+ * Gives the free slots of a group to the first jobs in its wait queue. Called when one of its jobs is no longer held.
+ */
 export const fill = (tx: TxView, cells: JobCells, group: Group): void => {
   const limit = firstReadOf(group)
   admitAll(tx, cells, group.key, cells.listJobs(tx, "blocked", firstOf(cells, group.key, limit)), limit)
@@ -152,7 +158,8 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   remove(job)
   const first = cells.listJobs(tx, "blocked", firstOf(cells, group.key))
   const heir = first[0]?.record.group
-  // In the usual case the next job has the same limit, and simply inherits the slot. The other slots are not read then.
+  // Usually the first job in the wait queue has the same concurrency, and simply inherits the slot. The other slots
+  // need not be read then.
   const inherits = slot !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
   if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, slot)
   else admitAll(tx, cells, group.key, first, 1)

@@ -1,10 +1,12 @@
 /**
- * Stores the results, the errors or the checkpoints of a job queue. Each of the three is a part of the queue
- * (`ValuePlaces`), so its Schema is registered and migrated by the same code as the Schema of values.
+ * Stores the results, the errors or the checkpoints of a job queue: its *outputs*. Each of the three has a Schema of
+ * its own, and is a *part* of the queue (`ValuePlaces`). So that Schema is registered and migrated by the same code as
+ * the Schema of values.
  *
  * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
- * names its Schema by a fingerprint instead of a number. A parent in another queue keeps a copy of a result, and an import
- * of the child's queue gives the schemas new numbers without seeing that copy.
+ * names its Schema by a fingerprint instead of a schema number. The reason is that a parent job in another queue keeps
+ * a copy of its child's result. An import of the child's queue gives the schemas new numbers, and could not update that
+ * copy.
  */
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
@@ -26,7 +28,10 @@ import { type OutputKind, OutputCells } from "./OutputCells.ts"
 import { copy, type Output, StoredJson } from "./outputCodec.ts"
 
 export interface Outputs<A> {
-  /** `undefined` if the process does not know the queue's Schema, or whether the queue has one (`StoredJson`). */
+  /**
+   * The collection that registers the Schema of these outputs. `undefined` if the process does not know that Schema, or
+   * whether the queue has one, and so uses `StoredJson`.
+   */
   readonly part: Collection<A> | undefined
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
   readonly encode: (id: string, value: A) => Output
@@ -53,10 +58,11 @@ class TypedOutputs<A> implements Outputs<A> {
   readonly part: Collection<A>
   private readonly codec: Codec<A>
   private readonly cells: OutputCells
+  /** The fingerprint of this process's Schema. */
   private readonly own: number
   /** With a job's id, this makes the key by which errors name an output. */
   private readonly prefix: Key
-  /** The numbers of other schemas by their fingerprints, for each opening of the queue. */
+  /** Caches the schema number for each fingerprint. A new cache begins whenever the queue is opened anew. */
   private readonly numbers = new WeakMap<object, Map<number, number>>()
 
   constructor({ kind, migrations, name, store = Store }: Options<A>, schema: Schema.Constraint) {
@@ -96,6 +102,7 @@ class TypedOutputs<A> implements Outputs<A> {
     return decoded
   }
 
+  /** Converts an output to an ordinary value with a schema number, which the code for values can decode and migrate. */
   private asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
     const { registration } = this.part
     const opened = registration.schemasIn(tx.store)
@@ -111,6 +118,9 @@ class TypedOutputs<A> implements Outputs<A> {
     return new Value(toBytes(value, record.number))
   }
 
+  /**
+   * For `migrate`: converts the outputs in these cells to this process's Schema. Returns the function that writes them.
+   */
   private prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
     const cells = items.map((item) => {
       const old = this.asValue(tx, this.cells.get(item)!, item.key)

@@ -51,8 +51,8 @@ export const reasonOf = (
 }
 
 /**
- * Call this in the transaction that stores a reason. Returns the reason without its typed error if `migrate` has fenced
- * that Schema off, because the run must end all the same.
+ * Registers the Schema of a reason's typed error. Call this in the transaction that stores the reason. If `migrate` has
+ * fenced that Schema off, this returns the reason without its typed error, because the run must still be able to end.
  */
 export const registered = (tx: TxView, reason: Reason, errors: Outputs<any> | undefined): Reason => {
   const { error, ...untyped } = reason

@@ -188,7 +188,10 @@ export class JobStates extends JobCells {
     this.enter(tx, undefined, { ...job, record: { ...job.record, serial: this.succeed(tx, before) } })
   }
 
-  /** Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. */
+  /**
+   * Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. The
+   * outcome of the old job is kept for callers that still wait for it.
+   */
   private succeed(tx: TxView, before: StoredJob): number | undefined {
     if (!isDone(before.record)) return void this.delete(tx, before)
     this.drop(tx, before)
@@ -211,8 +214,9 @@ export class JobStates extends JobCells {
    * Writes a job that is not done. If the job should wait, but a child is pending or its group is full, blocks it
    * instead.
    *
-   * A caller that knows whether a child is pending passes `isPending`. For a new job that is required. A generated id
-   * changes each time the operation runs, so a read under that id would be fetched again and again.
+   * A caller that knows whether a child is pending passes `isPending`, which saves a read. For a new job it must. A
+   * generated id changes each time the operation runs. A read under that id would suspend the operation, which would
+   * then run again with another id, and so on for ever.
    */
   private enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
@@ -221,7 +225,8 @@ export class JobStates extends JobCells {
       record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
     else if (record.state === "waiting" && record.delayedAt !== undefined)
       record = { ...record, delayedAt: undefined, setAside: undefined }
-    // A job that comes back from a run, or has a slot of its group, has passed these two checks before.
+    // Check for pending children, then join the group. A job that comes back from a run, or has a slot of its group,
+    // has done both before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
       if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
         record = { ...record, state: "blocked" }
@@ -233,6 +238,7 @@ export class JobStates extends JobCells {
       if (record.state === "waiting") record = Gates.pass(tx, this, record)
     }
     this.replace(tx, before, record === after.record ? after : { ...after, record })
+    // While one of its jobs is held, a group gives out no slots. Now it can again.
     if (before?.record.isHeld === true && record.isHeld !== true) Groups.fill(tx, this, record.group!)
   }
 
@@ -247,7 +253,8 @@ export class JobStates extends JobCells {
     const jobs = keys
       .flatMap((key) => this.jobWithKey(tx, key) ?? [])
       .toSorted((a, b) => waitedSince(a) - waitedSince(b))
-    // All are held first. Otherwise a job would count the waiting jobs behind it towards the rate limit.
+    // First all the jobs are held, and then they try the gate one by one. Otherwise the first job would count the
+    // waiting jobs behind it towards the rate limit.
     const held = jobs.map((job) => {
       const record: JobRecord = { ...job.record, state: "blocked", isHeld: true, since: waitedSince(job) }
       this.replace(tx, job, { ...job, record })
@@ -397,8 +404,9 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Like `cancel` or `remove`, but spares another job with the same id. A next job is only marked, and ends when the job
-   * before it is done. If it left at once, its waiters would get the outcome of that job.
+   * Like `cancel` or `remove`, but spares another job with the same id. If `job` is a next job, it is only marked, and
+   * ends when the job before it is done. If it were deleted at once, the callers that wait for it would get the outcome
+   * of that earlier job.
    */
   stopAlone(tx: TxView, job: StoredJob, cancel: "cancelled" | "removed"): void {
     const { follows, hasNext, state, uniqueUntil } = job.record
@@ -463,6 +471,7 @@ export class JobStates extends JobCells {
       this.replace(tx, next, { ...next, record })
       return this.endAsDecided(tx, { ...next, record })
     }
+    // A job with a position is in the wait queue of its group, and stays blocked until it gets a slot.
     if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
     const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
     this.enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
@@ -479,8 +488,9 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Called when a run ends in a delay. A job that is debounced a moment later would replace the delayed job. One that
-   * was debounced during the run must not wait behind it, so it replaces that job now. Returns whether it did.
+   * Called when a run ends and its job is to be delayed. If a job with the same id was added with `debounce` during the
+   * run, that job now replaces this one. Had it been added a moment later, it would have replaced the delayed job, too.
+   * Returns whether the job was replaced.
    */
   private givesWay(tx: TxView, job: StoredJob): boolean {
     const next = this.nextOf(tx, job)?.record
@@ -493,9 +503,9 @@ export class JobStates extends JobCells {
   // Schedules --------------------------------------------------------------------------------------------------------
 
   /**
-   * Handles a schedule that is due. Adds its job, or skips this time if its last job is not done or the job would miss its
-   * deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns whether it has changed
-   * the last job.
+   * Handles a schedule that is due. Adds its job, or skips this time if its previous job is not done or the new job
+   * would miss its deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns
+   * whether it has changed the previous job, by giving it a last attempt.
    */
   private runSchedule(tx: TxView, job: StoredJob): boolean {
     const { ready } = job.record
@@ -518,11 +528,13 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * A job that keeps failing would make its schedule skip times for as long as it is retried. So at the next time, such a
-   * job gets one last attempt, without its backoff. Returns it as a child for the new job, or `undefined` if it never failed.
+   * A job that keeps failing would make its schedule skip times for as long as it is retried. So when the schedule is
+   * due again, such a job gets one last attempt, without its backoff. Returns it as a child, so that the schedule's new
+   * job waits for it. Returns `undefined` if the job has never failed.
    */
   private giveLastAttempt(tx: TxView, id: string): Flows.Children | undefined {
-    // A worker may be rewriting the job's entry all the time, so the cell of its first failure is read first.
+    // Read the job's entry only if it has a first failure. A worker may be rewriting that entry all the time, so the
+    // read is likely to conflict.
     const last = tx.get(this.failures.keyOf(id, 1)) && this.getJob(tx, id, false)
     if (last === undefined || (last.record.parents?.length ?? 0) >= Flows.maxParents) return undefined
     const record = { ...last.record, isLastAttempt: true }
@@ -609,8 +621,9 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Makes the parents that have an outcome of a retried job wait for it again, unless they have gone on. A parent has
-   * gone on if it can start, has a slot of its group, or has completed. Returns the job's links afterwards.
+   * Called when a job is retried. Its parents were already told how it ended, and this makes them wait for it again.
+   * That is too late for a parent that is waiting or active, has a slot of its group, or has completed. Returns the
+   * job's new `parents` and `told`.
    */
   private recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
     const child = { queue: this.name, id }
@@ -620,7 +633,8 @@ export class JobStates extends JobCells {
       const parent = states.getJob(tx, link.id, false)
       if (parent === undefined) return false
       const { hasNext, position, scheduled, slot, state } = parent.record
-      // The job of a schedule waits only for the last attempt of the job before it. A retry would stop the schedule.
+      // This parent was added by a schedule, and had to wait only for the last attempt of its predecessor
+      // (`giveLastAttempt`). If it waited for a retry, too, the schedule would stall.
       if (scheduled !== undefined) return false
       if (isTaken(state) || state === "completed" || slot !== undefined || hasNext === true) return false
       Flows.reopen(tx, link, child)
@@ -636,8 +650,9 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Delays a job that this process can't decode, until a process that can recalls it (`worker/SetAsideJobs.ts`). The delay
-   * is a quarter of the job's age, within `unreadableMillis`. So a job that no process can read is tried less and less often.
+   * Sets a job aside that this process can't decode. A process that can decode it may fetch it back before the delay
+   * ends (`worker/SetAsideJobs.ts`). The delay is a quarter of the job's age, within `unreadableMillis`. So a job that
+   * no process can read is tried less and less often.
    */
   delayUnreadable(tx: TxView, job: StoredJob): void {
     const now = tx.nowMillis()
@@ -658,7 +673,10 @@ export class JobStates extends JobCells {
     return jobs
   }
 
-  /** Lets a job that was set aside wait at its old position. Take it in the same commit, or any process may get it again. */
+  /**
+   * Returns a job that was set aside to its old position in the waiting list. The caller must take it in the same
+   * commit, or a process that can't read it may get it again.
+   */
   recall(tx: TxView, job: StoredJob): void {
     this.move(tx, job, { ...job.record, state: "waiting", ready: job.record.setAside! })
   }
@@ -680,7 +698,8 @@ export class JobStates extends JobCells {
    * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`, if this
    * was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
    *
-   * With `triedBy`, the job is set aside during its backoff, for the processes that have not tried it.
+   * `triedBy` lists the sessions whose handlers could not read the job's work. If it is given, the job is set aside
+   * during its backoff, so that another process can try it sooner.
    */
   endFailed(
     tx: TxView,
@@ -722,9 +741,10 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Ends a run whose handler was interrupted. That is no attempt, so the job never dies of it. But a job that is always
-   * too slow for its caller must not keep the others from running. So it keeps its position only the first time. Later
-   * it goes behind the jobs of its priority, and at last it backs off, which lets all other jobs pass.
+   * Ends a run whose handler was interrupted. That does not count as an attempt, so the job never dies of it. But a job
+   * that is interrupted every time, for example by its caller's timeout, must not keep the others from running. So it
+   * keeps its position only the first time. After that it goes behind the other jobs of its priority. After still more
+   * interruptions it is delayed, which lets all other jobs pass.
    */
   endInterrupted(tx: TxView, job: StoredJob): void {
     if (isDecided(job.record)) return this.undoTake(tx, job)
@@ -760,9 +780,11 @@ export class JobStates extends JobCells {
   }
 
   /**
+   * Ends the runs of a process that has died. Each job is normally retried, after `backoffAfterCrash`.
+   *
    * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
-   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
-   * its last attempt, by `maxAttempts` or by its schedule.
+   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was its
+   * last attempt, by `maxAttempts` or by its schedule.
    */
   private endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
     const reporter = reporterOf(tx)

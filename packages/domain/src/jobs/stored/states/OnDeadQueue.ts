@@ -29,13 +29,19 @@ export const Death = Schema.Struct({
     failure: Schema.String
   }),
   diedMillis: Schema.Finite,
-  /** How often `onDead` has failed for it, and when it runs again. Both are 0 at first, so no clock can delay the first run. */
+  /**
+   * How often `onDead` has failed for this death, and when it is to run next. Both are 0 at first, so the first run is
+   * due at once, whatever a clock says.
+   */
   failures: Schema.Int,
   dueMillis: Schema.Finite
 })
 export type Death = typeof Death.Type
 
-/** Returns as many of the jobs as can die in one commit, and at least one. The copies may use a quarter of a request. */
+/**
+ * Returns as many of the jobs as can die in one commit, and at least one. Each death copies its job's value, and these
+ * copies may use a quarter of a request.
+ */
 export const firstToDie = (tx: TxView, jobs: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
   let leftBytes = limitsOf(tx).requestBytes / 4
   return jobs.filter(({ record, value }, i) => (leftBytes -= record.valueBytes ?? value?.size ?? 0) >= 0 || i === 0)

@@ -75,11 +75,13 @@ const childrenOf = ({ id, queue }: JobRef): Key => {
   return last.prefix
 }
 
+/** Returns the key of a job's *locator*: the cell under its id that says where the job is stored. */
 const locatorOf = ({ id, queue }: JobRef): Key => encode([queue, true, id])
 
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
   childrenOf(parent) + encodePart(isSettled) + encodePart(index)
 
+/** Returns the range of a parent's pending children, the last one first. */
 export const lastPending = (parent: JobRef, limit: number): Range => ({
   ...keysAfter(childrenOf(parent) + encodePart(false)),
   reverse: true,
@@ -115,10 +117,12 @@ export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): Re
     const failed = ended.find(({ failure }) => failure !== undefined)
     if (failed !== undefined) return [failed]
     const parent = ended[0]!
+    // `peek` ignores this transaction's own writes. So it finds the child that was the last pending one before them.
     const [last] = tx.peek(lastPending(parent, 2))
     if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
-    // This transaction has settled the last pending child, and perhaps those before it. One read must get past all of
-    // these to find another pending child. The parent comes with it, because it may start now.
+    // This transaction has settled the last pending child, and perhaps those before it. To find another pending child,
+    // the read must get past all of these, so its limit grows with their number. The parent is fetched in the same
+    // round trip, because it may start now.
     const keys = new JobCells(parent.queue).keysOfBlocked(tx, parent.id)
     tx.prefetch(keys, [lastPending(parent, 2 * ended.length + 1)])
     return tx.range(lastPending(parent, ended.length + 1)).length > 0 ? [] : [parent]
@@ -177,9 +181,9 @@ const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolea
   state === "dead" && stays && isOptional !== true
 
 /**
- * Returns the pending or the settled cell that the parent `link` has for a job, if that cell names this job. So the link
- * of a parent that was removed has no effect, even if its id belongs to another job by now. Nor can a forged link read
- * or change anything in another queue.
+ * Returns the pending or the settled cell that the parent `link` has for a job, but only if that cell names this job.
+ * This check makes two kinds of links harmless: one to a removed parent whose id belongs to another job by now, and a
+ * forged one that points into another queue.
  */
 const cellOf = (tx: TxView, link: ParentLink, isSettled: boolean, { id, queue }: JobRef): StoredChild | undefined => {
   const stored = tx.get(childKey(link, isSettled, link.index))
@@ -271,6 +275,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     tx,
     jobs.map(({ id, queue }) => [cellsOf(queue), id])
   )
+  // Note in the child's queue that this queue keeps copies of its results, so that `migrate` finds them.
   for (const queue of new Set(jobs.map(({ queue }) => queue)))
     if (queue !== cells.name) tx.set(cellsOf(queue).parentQueues + encodePart(cells.name), marker)
   let failure: string | undefined
@@ -286,7 +291,8 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     ended.push([child, parent])
   }
   const waits = ended.length < jobs.length
-  // A child that has ended may be retried while its parent still waits. So it must know that parent.
+  // A child that has ended may be retried before its parent has started, and the parent must then wait for it again. So
+  // the parent is added to the child's `told`, unless the parent can start at once.
   for (const [child, parent] of waits || mayWait || failure !== undefined ? ended : []) {
     const job = cellsOf(child.queue).getJob(tx, child.id)!
     const record = { ...job.record, told: toldAfter(job.record, [parent]) }
@@ -311,7 +317,8 @@ const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: Store
     throw jobLimitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
   tx.set(childKey(parent, false, parent.index), jsonValue(child))
   cells.replace(tx, job, { ...job, record: { ...job.record, parents } })
-  // A removed parent with the same id may have left the same link in the older job. That job would settle the new cell.
+  // The new link is in the newer of two jobs with this id. The older job may still have an equal link, from a removed
+  // parent that had the same id. It would then settle the new cell when it ends, so that link is dropped.
   const older = job === first ? [] : (first.record.parents ?? [])
   const others = older.filter((link) => !isSameLink(link, parent))
   if (others.length < older.length) cells.replace(tx, first, { ...first, record: { ...first.record, parents: others } })

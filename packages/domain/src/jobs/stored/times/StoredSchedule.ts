@@ -26,7 +26,9 @@ export type StoredSchedule = typeof StoredSchedule.Type
 
 /** What is stored of a declared set of schedules (`declaredSchedules.ts`). */
 export const StoredSet = Schema.Struct({
-  /** The digests of its latest versions. The last one is in force, and has these `ids`. */
+  /**
+   * The digests of the latest versions of the set. The last one is in force, and `ids` are the ids of its schedules.
+   */
   digests: Schema.Array(Schema.String),
   ids: Schema.Array(Schema.String),
   /**
@@ -85,15 +87,16 @@ export const timeAfterReplacing = (
   if (ready <= now) return ready
   if (JSON.stringify(before.times) !== JSON.stringify(after.times) || before.start !== after.start) return next
   // The times have not changed, so the stored time is usually kept, even if `next` differs from it:
-  // - `next` may be earlier, and have had its job already, from a process whose clock is ahead.
+  // - `next` may be too early. A process whose clock is ahead may already have added the job for that time.
   // - `next` may be too late. Shortly before daylight saving time begins, `Cron.next` skips a time that does not exist
   //   on that day.
   return unlessFarAhead(after, ready, next)
 }
 
 /**
- * Returns the stored time `ready` of a schedule, whose first time from now on is `next`. If `ready` is later than the
- * time after `next`, it comes from a clock that was ahead, and the result is `next`.
+ * Chooses between the stored next time of a schedule, `ready`, and its first time from now on, `next`. Normally `ready`
+ * wins. But if it is later than even the time that follows `next`, a clock that was ahead has stored it, and `next`
+ * wins.
  */
 export const unlessFarAhead = (schedule: StoredSchedule, ready: number, next: number): number =>
   ready <= (timeAfter(schedule, next) ?? next) ? ready : next
