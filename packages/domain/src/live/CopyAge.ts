@@ -24,7 +24,10 @@ export class CopyAge {
   private readonly scope: Scope.Scope
   /** When the copy was last known to be current. This is a wall time, which goes on while the machine sleeps. */
   private currentMillis = -Infinity
-  /** Identifies the last read. `undefined` while the view knows of a change that its copy lacks. */
+  /**
+   * A new object for each read, by which a confirmation can tell whether the copy was read again meanwhile. `undefined`
+   * while the view knows of a change that its copy lacks.
+   */
   private lastRead: object | undefined = undefined
   private isAsking = false
   /** Set when a reader has failed. Later readers then fail without a wait, so that they don't pile up in an outage. */
@@ -59,6 +62,7 @@ export class CopyAge {
   /** Succeeds when the copy was current at most `maxAge` before the call. Otherwise fails with `Unavailable`. */
   readonly untilRecent: Effect.Effect<void, StoreError> = Effect.suspend(() => {
     const startMillis = this.now()
+    // Beyond half of `maxAge`, the store is asked. A reader waits for the answer only if the whole `maxAge` is over.
     if (Math.abs(startMillis - this.currentMillis) <= this.maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
     const isRecent = () => this.currentMillis >= startMillis - this.maxMillis && this.currentMillis <= this.now()

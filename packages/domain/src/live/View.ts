@@ -3,8 +3,8 @@
  * `SubscriptionRef`.
  *
  * Outside a transaction, `View.current` reads the copy from memory. It may be slightly out of date, but never by more
- * than `maxAge`. Inside a transaction, `view.get` also reads from memory, but the commit validates it. If the copy was out of date, the
- * transaction runs again and reads from the store.
+ * than `maxAge`. Inside a transaction, `view.get` also reads from memory, but the commit validates it. If the copy was
+ * out of date, the transaction runs again and reads from the store.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -118,7 +118,7 @@ export const make = <A, R, Id = Store>(
   return Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>
     const { engine }: StoreShape = yield* store
-    // Opens when the store has a change that its stream has not reported.
+    // Opens when a confirmation finds that the store has changed, although the stream of changes has not reported that.
     const missed = Latch.makeUnsafe()
     const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
       const asked = computed
@@ -150,7 +150,8 @@ export const make = <A, R, Id = Store>(
           : Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
       )
     }
-    // Any failure may pass, such as a value that only a newer version of the application can read, or an exception in `read`.
+    // The view retries after every failure, because any may be temporary. That includes a value that only a newer
+    // version of the application can read, and an exception in `read`.
     const reported = Effect.tapError(Effect.mapError(Effect.sandbox(refresh), errorOf), report)
     yield* Effect.forkScoped(Effect.catch(Effect.forever(engine.outages.retry(reported, () => true)), report))
     const unlessFailed = Effect.suspend(() =>
@@ -190,8 +191,9 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * - One of its fibers waits for the store.
  * - It is nested. Then it reads through the outer transaction.
  * - The store is in memory, where reading is just as fast.
- * - The view sees only a part of a value. The attempt must read that value itself, so that it can't lose the rest.
- * - The view has passed over an expired entry. If the attempt writes, it must remove that entry.
+ * - The view has read a value of a newer Schema, and sees only some of its fields. The attempt must read that value
+ *   itself, so that the engine can keep it from overwriting the other fields.
+ * - The view has skipped an expired entry. If the attempt writes, it must remove that entry.
  *
  * Returns whether the attempt uses the copy.
  */

@@ -84,10 +84,16 @@ export const runQuery = <A, E, R>(
   })
 }
 
-/** The memory overhead, in bytes: of one key or range of a read set with its waiter, and of one entry of a range. */
+/**
+ * Estimated overheads in memory, in bytes. `readBytes` is for each key or range of a read set, including its waiter.
+ * `entryBytes` is for each entry of a range.
+ */
 const [readBytes, entryBytes] = [400, 80]
 
-/** Estimates the memory of a result's read set, in bytes. A store in memory has its values anyway. */
+/**
+ * Estimates how many bytes it takes to keep a result's read set. Values of a store in memory don't count, because the
+ * store keeps them anyway.
+ */
 export const keptBytes = ({ attempt: { engine, journal } }: QueryResult<unknown>): number => {
   // A value is kept encoded and decoded.
   const copies = engine.backend.capabilities.reach === "process" ? 0 : 2
@@ -113,7 +119,7 @@ export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<
  */
 export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<boolean, StoreError> => {
   const { backend, reader } = engineIn(attempt)
-  // A quiet store answers with its version alone.
+  // First ask only for the store's version. If nothing was committed since the query ran, there is no need to compare.
   return Effect.flatMap(backend.read({ keys: [], ranges: [] }), ({ version }) => {
     if (attempt.snapshot.state === "empty" || version === attempt.version) return Effect.succeed(true)
     if (!AsyncReader.is(reader)) return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt))
@@ -136,8 +142,9 @@ export const isUntouched = (
 }
 
 /**
- * Compares what a query has read with the store. Returns the store's version, or `undefined` if something differs. That
- * says nothing of the versions in between: an entry may have come and gone. For a store in memory, the effect is an `Exit`.
+ * Compares what a query has read with the store. Returns the store's current version if all is the same, and otherwise
+ * `undefined`. A match says nothing of the versions in between, because an entry may have come and gone. For a store in
+ * memory, the effect is already an `Exit`.
  */
 export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Version | undefined, StoreError> => {
   const { reader, sync } = engineIn(attempt)
@@ -145,14 +152,17 @@ export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Versio
   return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt) ? sync!.version : undefined)
 }
 
-/** Whether time alone has outdated a result by `millis`, and still has if the store's clock was set back since. */
+/**
+ * Whether a result is outdated by time alone, because something that it has read has expired by `millis`. This also
+ * checks the store's clock as it is now, which may have been set back since `millis` was taken.
+ */
 export const hasExpired = ({ attempt: { engine, wakeMillis }, clock }: QueryResult<unknown>, millis: number): boolean =>
   wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, clock)
 
 /**
- * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any
- * other store reports a lower version only if it has lost commits. Its result is then the newest there is, and is
- * accepted.
+ * Fails with `Unavailable` if a result is older than `minVersion`, on a store whose reads may lag behind its commits. A
+ * retry will see a newer state. Any other store reports a lower version only if it has lost commits. Its result is then
+ * the newest there is, and is accepted.
  */
 const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Effect<QueryResult<A>, StoreError> => {
   const { attempt, version } = result

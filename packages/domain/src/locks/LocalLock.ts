@@ -50,6 +50,7 @@ class LocalTree<P> implements Lock.Tree<P> {
   private readonly maxWaiters: number
   private readonly cachedPaths = new Map<string, Rules.NodePath>()
   private waiting = 0
+  /** Runs the wake-ups of waiters one after the other, so that a long chain of grants does not nest its calls. */
   private readonly trampoline = new Trampoline()
 
   constructor(name: string, options: Options<P>) {
@@ -72,7 +73,10 @@ class LocalTree<P> implements Lock.Tree<P> {
     return this.table.wakeUps
   }
 
-  /** Expands claims to nodes. Returns `InvalidInput` for an invalid path, or if there is none. */
+  /**
+   * Expands claims to *nodes*: their paths and all ancestors, each with its mode. Returns `InvalidInput` for an invalid
+   * path, or if there is no path.
+   */
   nodes(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError {
     try {
       return this.expand(claims)
@@ -327,7 +331,7 @@ const ignore = (): void => {}
 
 const noRequests: ReadonlyArray<Request> = []
 
-/** The caller's requests in local trees. The list also has requests of trees in a store. */
+/** Returns the caller's locks in local trees. The caller's list also has its locks in stores, which this leaves out. */
 const heldBy = (caller: Caller): ReadonlyArray<Request> => {
   const held = heldLocksOf(caller)
   return held.length === 0 ? noRequests : held.filter((lock) => Request.is(lock))

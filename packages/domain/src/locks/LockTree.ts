@@ -41,8 +41,8 @@ export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout"
   message: Schema.String,
   timeoutMillis: Schema.Number,
   /**
-   * Whether the request was waiting for other holders. Reports count that as an expected error. If `false`, the store did
-   * not answer in time, which is a fault.
+   * Whether the request was waiting for other holders when its time ran out. Reports count that as an expected error.
+   * If `false`, the store did not answer in time, which reports count as a fault.
    */
   wasWaiting: Schema.Boolean
 }) {}
@@ -177,7 +177,8 @@ export interface AnyLock<out R = never> {
     self: Effect.Effect<A, E, R2> & NoPromise<A>
   ) => Effect.Effect<Option.Option<A>, E | LockError | StoreError, R | R2>
   /**
-   * Holds the lock until the scope closes. Meanwhile it counts as held by the fiber that took it, in this scope.
+   * Holds the lock until the scope closes. For `AlreadyHeld` and `Deadlock`, it counts as held by the fiber that took
+   * it, while that fiber runs in this scope.
    *
    * - Conflicts: as `withLock`.
    * - Cost: as `withLock`. Only work under `guard` has the extra read.
@@ -203,6 +204,10 @@ export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
 /** A request that holds or waits for a lock at one node of the tree. */
 export interface LockStatus {
   readonly path: ReadonlyArray<Part>
+  /**
+   * `S` is a read lock on this path, and `X` a write lock. `IS` and `IX` mark an ancestor of such a path. `SIX` is both
+   * `S` and `IX`.
+   */
   readonly mode: "IS" | "IX" | "S" | "SIX" | "X"
   readonly owner: string
   readonly state: "holds" | "waits"

@@ -5,8 +5,8 @@
  * ends. Every transaction under the lock has that record in its read set, so a process that was declared dead can't
  * commit anything more under it. Its work is interrupted with `LockLost`.
  *
- * A request is one commit. It writes a record, and a ticket for each *node*, which is each of its paths and their
- * ancestors, all with the same stamp. If no conflicting ticket exists, that commit grants the lock. Otherwise the
+ * A request is one commit. It writes a record, and a ticket for each *node*, all with the same stamp. The nodes are the
+ * requested paths and all their ancestors. If no conflicting ticket exists, that commit grants the lock. Otherwise the
  * request waits until the earlier conflicting tickets have gone, without polling. A free lock on a path of depth d
  * costs d range reads, d + 1 puts and d + 1 deletes.
  */
@@ -132,6 +132,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         lockOps
           .list(tx, this.prefix)
           .map(({ session: _1, since: _2, ...status }) => status)
+          // Sorts are stable, so this orders by path, then holders before waiters, then by stamp.
           .toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits") || a.stamp - b.stamp)
           .toSorted((a, b) => (pathText(a.path) < pathText(b.path) ? -1 : Number(pathText(a.path) > pathText(b.path))))
       )
@@ -158,6 +159,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         )
       )
     let name: string | undefined
+    // The name of the lock in reports. It is known once the claims have been expanded.
     const nameOf = () => (name ??= Array.isArray(known) ? lockName(this.name, decode(known.at(-1).node)) : undefined)
     const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
       withLock: (self) =>
@@ -224,8 +226,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const conflictRanges = lockOps.conflictRanges(this.prefix, nodes)
     return this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { engine, store, tree } = target
-      // To find deadlocks, the record of a waiting request lists all locks that its caller holds. Those of a scope or a
-      // client may be many, so a request that is granted at once leaves them out.
+      // For the search for deadlocks, the record of a waiting request lists all locks that its caller holds. That
+      // includes locks held in a scope or by a client of a server, which may be many. A request that is granted at once
+      // can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const request = lookingOnce((tx, looks) =>
         looks
@@ -274,17 +277,18 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   }
 
   /**
-   * Returns the ranges that a request must read to know that its lock is free. Most locks are free, so the request
-   * usually reads nothing. Its commit checks that the ranges are empty, and that the session exists. If the lock is
-   * taken, that commit is rejected, which costs the store more than a read. So while locks of this tree are found taken,
-   * requests read first.
+   * Returns the ranges that a request must read to know that its lock is free.
+   *
+   * Most locks are free, so the request usually reads nothing. It assumes that the ranges are empty and that the
+   * session exists, and its commit checks both. If the lock is taken, that commit is rejected, which costs the store
+   * more than a read. So if the last request in this tree has found its lock taken, the next one reads first.
    */
   private rangesToRead(
     tx: TxView,
     { client, engine, session }: Requester,
     ranges: ReadonlyArray<Range>
   ): ReadonlyArray<Range> {
-    // For a client, the server has fetched the ranges already, together with the client's earlier requests.
+    // A server that makes the request for a client has fetched the ranges already (`enqueue`), so reading them is free.
     if (client !== undefined || this.contended.has(engine) || !assumeEmpty(tx, ranges)) return ranges
     if (session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
     return []

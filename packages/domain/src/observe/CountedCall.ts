@@ -18,7 +18,7 @@ import type { TransactOptions } from "../transaction/kernel/TransactOptions.ts"
 import type { Reporter } from "./Reporter.ts"
 import type { OpenCall, Tally } from "./Tally.ts"
 
-/** The changed keys of one conflict that reports count. */
+/** Most changed keys of one conflict that are counted. */
 const maxCountedKeys = 8
 
 interface Engine {
@@ -31,7 +31,10 @@ export class CountedCall implements Participant, OpenCall {
   declare readonly tally: Tally
   declare private readonly transaction: RunningTransaction
   declare private readonly clock: Clock.Clock
-  /** For how many calls the time of this one stands, because a busy name times only a sample. 0: it is not timed. */
+  /**
+   * How many calls the time of this call represents, because a name with many calls times only a sample of them. 0
+   * means that this call is not timed.
+   */
   declare private readonly timeWeight: number
   private isRunning = false
   beganMillis = 0

@@ -21,13 +21,25 @@ export interface Explanation<out A> {
   readonly reads: ReadonlyArray<string>
   /** Such as `sets accounts: ada` or `adds 1 to visits: its value`. */
   readonly writes: ReadonlyArray<string>
-  /** What each round trip fetches, in their order. Each waits for the one before. If it writes, the last is `["commit"]`. */
+  /**
+   * What each round trip fetches, in their order. Each round trip waits for the one before. If the transaction writes,
+   * the last is `["commit"]`.
+   */
   readonly roundTrips: ReadonlyArray<ReadonlyArray<string>>
-  /** Another commit that changes one of these `reads` makes it run again. `cures` says what helps if that is frequent. */
+  /**
+   * The transaction runs again if another commit changes one of these `reads`. `cures` says what helps if that is
+   * frequent.
+   */
   readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly cures: ReadonlyArray<string> }>
-  /** Whether it only reads, and so much that it keeps its snapshot beside writers. It has no `conflicts` then. */
+  /**
+   * Whether the transaction only reads, and reads so much that the engine keeps its snapshot readable while others
+   * write. It has no `conflicts` then.
+   */
   readonly keepsSnapshot: boolean
-  /** Those of its `reads` that are hot at the moment. It would wait for this process's turn on them, instead of risking a conflict. */
+  /**
+   * The `reads` that are hot at the moment. The transaction would wait for this process's turn on them, instead of
+   * risking a conflict.
+   */
   readonly turns: ReadonlyArray<string>
   /** Returns all of this as lines of text, with at most 8 keys in each. */
   readonly toString: () => string
@@ -50,8 +62,8 @@ type Kinds = ReadonlyMap<string, string>
 const distinct = <A>(all: ReadonlyArray<A>): ReadonlyArray<A> => [...new Set(all)]
 
 /**
- * Returns a test for the cells that Weft reads for itself, as to check that no migration or restore has changed a
- * collection. Users can neither see nor change those cells, so an explanation leaves them out.
+ * Returns a test for the cells that Weft reads for itself, for example to check that no migration or restore has
+ * changed a collection. Users can neither see nor change those cells, so an explanation leaves them out.
  */
 const bookkeepingOf = (kinds: Kinds): ((key: Key) => boolean) => {
   const own = new Set([...kinds.keys()].flatMap((name) => [encode([name]), generationsKey(encode([name, null]))]))

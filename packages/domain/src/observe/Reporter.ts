@@ -37,8 +37,8 @@ const maxNames = 1_000
 const maxLockNames = 32
 
 /**
- * A process rolls up after one in so many of its reports, by chance. That needs no leader, and also works if no process
- * lives long.
+ * After each report, a process rolls up with a chance of one in this number. That needs no leader, and also works if no
+ * process lives long.
  */
 const reportsPerRollup = 8
 
@@ -128,7 +128,7 @@ export class Reporter {
       this.due = this.take()
       if (engine.sync === undefined && this.due !== undefined) yield* this.nextCommit
       if (!(yield* this.sendDue) || !(yield* this.mustRollUp)) continue
-      // All processes report at the same time, and would also roll up at the same time.
+      // All processes report at the same time. This random pause keeps them from rolling up at the same time, too.
       yield* inBackground(Effect.sleep(((yield* Random.next) * reportMillis) / 2))
       yield* Effect.ignore(rollUp(engine))
     }
@@ -136,8 +136,9 @@ export class Reporter {
   })
 
   /**
-   * Waits for a commit of a transaction, for a quarter of `reportMillis` at most. The fiber goes on within that call, so
-   * the report joins the same batch, and costs neither a round trip nor a sync.
+   * Waits until some transaction queues a commit, but for a quarter of `reportMillis` at most. The fiber resumes
+   * synchronously inside `onCommit`. So the report joins the batch of that commit, and costs neither a round trip nor a
+   * sync.
    */
   private readonly nextCommit: Effect.Effect<void> = Effect.callback<void>((resume) => {
     const end = (this.onCommit = () => {
@@ -148,6 +149,7 @@ export class Reporter {
     this.engine.fork(Effect.map(inBackground(Effect.sleep(this.reportMillis / 4)), end))
   })
 
+  /** Decides by chance whether to roll up now. A process that is connected as a user of a server may not. */
   private readonly mustRollUp: Effect.Effect<boolean> = Effect.map(
     Random.next,
     (random) => this.engine.user === undefined && random < 1 / reportsPerRollup
@@ -162,6 +164,7 @@ export class Reporter {
     const process = (Context.get(context, Owner) ?? clientId.slice(0, 6)).slice(0, Stats.maxCharacters)
     const skewMillis = backend.capabilities.clock?.skewMillis
     if (skewMillis !== undefined) {
+      // Each report also says how far this process's clock is from the store's.
       const tally = this.tally("clock", process)
       tally.call()
       tally.detail = skewInWords(skewMillis)

@@ -12,8 +12,9 @@ import { type Stats, type Kind, maxCharacters } from "../core/reports/Stats.ts"
 import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
 
 /**
- * Reading the clock twice costs a tenth of a transaction in memory. So after `timedCalls` calls in a report, only one in
- * `sampleStride` is timed. That is a prime, so that the samples don't follow a pattern of the program.
+ * Reading the clock twice adds a tenth to the cost of a transaction in memory. So only the first `timedCalls` calls of
+ * each report are all timed, and after that one in `sampleStride`. The stride is a prime, so that the samples don't
+ * follow a pattern of the program.
  */
 const timedCalls = 256
 const sampleStride = 17
@@ -36,11 +37,14 @@ interface Moment {
 export class Tally {
   readonly kind: Kind
   readonly name: string
-  /** The part of a collection: the name of its jobs or tuples, or a subscription. Empty if there is none. */
+  /**
+   * If the tally is for a part of a collection, the name of that part: the name of some jobs or tuples, or of a
+   * subscription. Otherwise empty.
+   */
   readonly job: string
   /** Whether it has counted something since the last report. */
   isActive = false
-  /** The kind of the latest error, or how far a clock is off. */
+  /** The kind of the latest error. In a tally of the kind "clock", how far the process's clock is off. */
   detail = ""
   private readonly onActive: (tally: Tally) => void
   private begun = 0
@@ -49,18 +53,18 @@ export class Tally {
   private faults = 0
   /** How many of the latest calls in a row were faults. */
   private streak = 0
-  /** The streak before the last call, if that has succeeded. */
+  /** If the last call has succeeded, the streak before it, which `failAfterAll` restores. */
   private streakBefore: number | undefined = undefined
   /** The error of the latest fault. */
   private fault: unknown = undefined
   private waitMillis = 0
-  /** The timed calls that run, the oldest first. */
+  /** The timed calls that are still running, the oldest first. */
   private readonly open = new Set<OpenCall>()
   private conflicts = 0
   private roundTrips = 0
   /** The histogram of the times of calls. */
   private buckets: Array<number> | undefined = undefined
-  /** For each key, on how many conflicts it had changed. */
+  /** For each key, how many conflicts a change of it has caused. */
   private lost: Map<Key, number> | undefined = undefined
 
   constructor(kind: Kind, name: string, onActive: (tally: Tally) => void, job = "") {
@@ -75,7 +79,7 @@ export class Tally {
     this.onActive(this)
   }
 
-  /** Called when a call begins. Returns for how many calls its time stands, or 0 if it need not be timed. */
+  /** Called when a call begins. Returns how many calls its time will represent, or 0 if it need not be timed. */
   begin(): number {
     const begun = ++this.begun
     return begun <= timedCalls ? 1 : begun % sampleStride === 0 ? sampleStride : 0
@@ -91,7 +95,7 @@ export class Tally {
     const error = Cause.squash(cause)
     this.errors++
     this.detail = kindOf(error)
-    // No caller gets the error of a handler. Whatever its type, the work is not done.
+    // Every error of a handler is a fault, whatever its type. No caller gets that error, and the work is not done.
     const isHandler = this.kind === "queue" || this.kind === "handler"
     if (!isHandler && !(this.kind === "unnamed" ? isFaultWithoutName : isFault)(cause)) return void (this.streak = 0)
     this.faults++
@@ -109,8 +113,8 @@ export class Tally {
   }
 
   /**
-   * Registers a running call. Until `leave`, reports tell if it runs for long. A call that hangs would otherwise be in
-   * no report.
+   * Registers a running call, until `leave`. If it runs for long, reports say so. A call that hangs would otherwise be
+   * in no report.
    */
   enter(call: OpenCall): void {
     this.open.add(call)
@@ -121,7 +125,7 @@ export class Tally {
     this.open.delete(call)
   }
 
-  /** Asks for another report if a call runs. */
+  /** Marks the tally as active if a call is still running, so that the next report covers it. */
   stayActive(): void {
     if (!this.isActive && this.open.size > 0) this.activate()
   }
@@ -144,7 +148,8 @@ export class Tally {
     for (const whole of keys) {
       const key = whole.slice(0, maxCharacters)
       if (lost.size < maxKeys || lost.has(key)) lost.set(key, (lost.get(key) ?? 0) + 1)
-      // Without room, all keys lose one, as in the algorithm of Misra and Gries. So a hot key gets in, however late.
+      // The map is full, so every count goes down by one, and keys at 0 are dropped (the algorithm of Misra and Gries).
+      // So a hot key gets into the map, however late it appears.
       else for (const [other, count] of lost) void (count === 1 ? lost.delete(other) : lost.set(other, count - 1))
     }
   }
@@ -153,7 +158,7 @@ export class Tally {
   private courseAt({ atMillis, process }: Moment): Course | undefined {
     const { calls, faults, kind, streak, waitMillis } = this
     if (calls === 0) return undefined
-    // A job keeps its own message, which goes when the job does.
+    // For a job, only the kind of the error is reported. Its message is stored with the job, and is deleted with it.
     const causeOf = kind === "queue" ? kindOf : innermostOf
     const fault = faults === 0 ? undefined : { atMillis, process, cause: causeOf(this.fault) }
     return { firstMillis: atMillis, lastMillis: atMillis, version: 0, gapMillis: 0, waitMillis, faults, streak, fault }

@@ -57,7 +57,10 @@ export const isFaultWithoutName = (cause: Cause.Cause<unknown>): boolean => {
   return reason._tag === "Undecodable" || reason._tag === "SchemaMismatch" || reason._tag === "Corrupt"
 }
 
-/** Names the kind of an error. Its message may have the user's data, and would outlive that data. */
+/**
+ * Names the kind of an error, without its message. The message may contain the user's data, and a report would keep it
+ * after that data was deleted.
+ */
 export const kindOf = (error: unknown): string => {
   if (StoreError.is(error)) return error.reason._tag
   const kind = hasProperty(error, "_tag")
@@ -75,10 +78,16 @@ const lineOf = (error: unknown): string => {
   return message === "" ? kindOf(error) : `${kindOf(error)}: ${message}`
 }
 
-/** A line goes on after a colon, and in indented lines. That is where the errors of Schemas name the field. */
+/**
+ * Matches a line break that only continues a line: one after a colon, or before an indented line. The errors of Schemas
+ * name the field in such a continuation.
+ */
 const continuation = /(?:(?<=:) *\n\s*|\n +)(?:- )?/g
 
-/** Returns the first line of the innermost cause, with its continuation. A `StoreError` counts as that cause, because it names the key. */
+/**
+ * Returns the first line of the innermost cause, with its continuation. If one of the causes is a `StoreError`, that
+ * one is used instead, because it names the key.
+ */
 export const innermostOf = (error: unknown): string => {
   // A message may be a getter that throws.
   const line = Result.try(() => {

@@ -35,9 +35,12 @@ export interface End {
 export class Outbox<A> {
   private readonly jobs: DJobs<A, any, any>
   private readonly base: Collection<A>
-  /** By target and id. A value has the bytes of a job, so it is read by the queue's Schemas and migrations. */
+  /**
+   * The outbox: the jobs by their target partition and their id. A value has the encoded bytes of a job's value, so the
+   * queue's Schemas and migrations can read it.
+   */
   private readonly waiting: DMap.DMap<readonly [number, string], Uint8Array>
-  /** By source. */
+  /** The receipt for each source partition. */
   private readonly receipts: DMap.DMap<number, ReadonlyArray<string>>
 
   constructor(jobs: DJobs<A, any, any>, base: Collection<A>) {
@@ -61,7 +64,10 @@ export class Outbox<A> {
     return Effect.flatMap(encoded, ({ bytes, id }) => this.waiting.set([target, id], bytes))
   }
 
-  /** Returns the partitions for which the present store has jobs, from `first` on. One read for each, and one more. */
+  /**
+   * Returns the partitions for which the present store has jobs, from the index `first` on. Costs one read for each,
+   * and one more.
+   */
   targets(first = 0): Effect.Effect<ReadonlyArray<number>, StoreError, Store> {
     return Effect.flatMap(this.waiting.keys({ from: [first, ""], limit: 1 }), ([key]) =>
       key === undefined ? Effect.succeed([]) : Effect.map(this.targets(key[0] + 1), (more) => [key[0], ...more])
@@ -91,14 +97,16 @@ export class Outbox<A> {
         base.operation("relay", (tx) =>
           base.values.convertAll(batch, ([, bytes]) => {
             const job = new Value(bytes)
-            // A job with fields that this process does not know waits for a newer one.
+            // Fails for a job with fields that this process does not know. The job then waits for a process of a newer
+            // release.
             base.values.checkComplete(tx, job, base.items)
             return { value: base.values.decode(tx, job, base.items) }
           })
         )
       )
       const ids = batch.map(([[, id]]) => id)
-      // No two batches share an id, so the first one names a receipt.
+      // The jobs are added only if the receipt is unchanged. No two batches share an id, so comparing the first ids is
+      // enough.
       const arrive = Effect.flatMap(readReceipt, ([first]) =>
         first === receipt[0]
           ? Effect.andThen(this.jobs.addMany(jobs), this.receipts.set(source.index, ids))

@@ -24,7 +24,10 @@ export interface PartitionStores<out E> {
   readonly count: number
   /** Returns the store of a partition, after it has checked its marker in the present epoch. */
   readonly at: (index: number) => Effect.Effect<StoreShape, E | StoreError>
-  /** The outages of each partition for work that needs `at`, because its store may not be open yet. */
+  /**
+   * For each partition, the `Outages` by which to retry `at`. The store's own can't be used, because it may not be open
+   * yet.
+   */
   readonly outages: ReadonlyArray<Outages>
   /** Returns `undefined` for a store that is none of these. */
   readonly indexOf: (store: StoreShape) => number | undefined
@@ -37,12 +40,18 @@ const hasStoreFailed = (error: unknown): error is StoreError => StoreError.is(er
 /** What this process has of one partition: its store once that is open, and the fiber that opens and verifies it. */
 interface Slot<E> {
   partition?: Markers.Partition
-  /** `StoreClient.opened` when the marker was read. A new epoch replaces it. */
+  /**
+   * The object that `StoreClient.opened` was when the marker was checked. A new epoch replaces that object, so the
+   * marker is then checked again.
+   */
   verifiedIn?: object
   opening?: Fiber.Fiber<StoreShape, E | StoreError> | undefined
 }
 
-/** Fails if a store is not the partition that it should be, or if none answers. The first start needs all. */
+/**
+ * Opens the partitions. Fails if a store is not the partition that it should be, or if none answers. At the very first
+ * start, all stores must answer.
+ */
 export const make = Effect.fnUntraced(function* <E, R>(
   name: string,
   count: number,
@@ -83,7 +92,8 @@ export const make = Effect.fnUntraced(function* <E, R>(
       const store = slot.partition?.store
       if (store !== undefined && slot.verifiedIn === store.engine.opened) return Effect.succeed(store)
       if (slot.opening !== undefined && slot.opening.pollUnsafe() === undefined) return Fiber.join(slot.opening)
-      // In a fiber of its own: callers share it, and may be inside a transaction.
+      // The check runs in a fiber of its own, because several callers share it, and a caller may be inside a
+      // transaction.
       return Fiber.join((slot.opening = Effect.runSync(fork(verify(index)))))
     })
   const outages = slots.map(
@@ -102,7 +112,9 @@ export const make = Effect.fnUntraced(function* <E, R>(
   return all
 })
 
-/** Opens the partitions that answer, and returns the name of their set. */
+/**
+ * Opens the partitions that answer. Returns the name that their markers share, which identifies this set of partitions.
+ */
 const start = Effect.fnUntraced(function* <E>(
   slots: ReadonlyArray<Slot<E>>,
   open: (index: number) => Effect.Effect<Markers.Partition, E>

@@ -1,6 +1,7 @@
 /**
- * Decides when this process relays the jobs that were sent to other partitions (`Outbox.ts`). A sender does so at once
- * after its commit. Workers look every few seconds for what a sender has left behind.
+ * Decides when this process *relays* jobs that were sent to another partition: carries them from the sender's outbox to
+ * their target (`Outbox.ts`). A sender does so at once after its commit. Workers look every few seconds for what a
+ * sender has left behind.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -16,7 +17,7 @@ import * as Tx from "../transaction/Tx.ts"
 import { Outbox } from "./Outbox.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
 
-/** Time between two looks of a worker into an outbox, and before a relay that was refused runs again. */
+/** Time between two looks of a worker into an outbox, and before a relay that has failed runs again. */
 const interval = "5 seconds"
 
 const invalid = (message: string) => Effect.fail(invalidInput(message))

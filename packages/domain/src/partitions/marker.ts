@@ -77,8 +77,10 @@ export const verify = (partition: Partition, set: string | undefined): Effect.Ef
   run(partition, (tx) => check(partition, markerIn(tx), set))
 
 /**
- * A deleted store comes back empty, in a new epoch, and a transaction may be the first to notice. It then opens its
- * collections again. This makes each such opening check the marker.
+ * Makes each opening of a collection check the marker, once the store is in a later epoch than now.
+ *
+ * A store that was deleted comes back empty, in a new epoch. A running transaction may be the first to notice, and then
+ * opens its collections again. Without this check it would go on in the empty store.
  */
 export const guard = (partition: Partition, set: string): void => {
   const { engine } = partition.store
@@ -102,7 +104,7 @@ const refuseData = (partition: Partition, tx: TxView): void => {
     )
 }
 
-/** Marks a store, unless it has a marker. Without `set`, it begins a new one. */
+/** Marks a store, unless it has a marker. Without `set`, the store becomes the first partition of a new set. */
 const mark = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
   run(partition, (tx) => {
     const found = markerIn(tx)
@@ -132,6 +134,7 @@ export const establish = Effect.fnUntraced(function* (
   const { isNew, ...marker } = yield* isUnmarked ? mark(first, undefined) : verify(first, undefined)
   const unsure = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
   yield* Effect.forEach(unsure, (each) => (isNew ? mark : verify)(each, marker.set), unbounded)
+  // All partitions are marked now, so `isNew` is removed from the marker of partition 0.
   if (isNew) yield* run(first, (tx) => tx.set(partitionMarker, jsonValue(marker)))
   return marker.set
 })

@@ -79,8 +79,10 @@ export class Codec<A> implements LateEncoder {
    * itself must decide, and gives the error message.
    */
   private readonly passesQuickTest: ((input: unknown) => boolean) | undefined
+  /** Writes and reads the format of `SchemaBinary` faster, if it supports this Schema. */
   private readonly fast: FastCodec | undefined
   private readonly format: Format
+  /** Puts the fields of a decoded struct into their declared order. */
   private readonly order: Orderer | undefined
   private readonly isShareable: boolean
   private readonly isPrimitive: boolean
@@ -168,7 +170,10 @@ export class Codec<A> implements LateEncoder {
     return invalid(key, isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why, input)
   }
 
-  /** The fast codec returns a value without bytes, because a store in memory never needs them. This makes them later. */
+  /**
+   * Makes the bytes of a value that the fast codec has encoded. That codec leaves them out at first, because a store in
+   * memory never needs them.
+   */
   bytesOf(decoded: unknown, schemaNumber: number): Uint8Array {
     return this.fast!.bytesOf(decoded, schemaNumber)
   }
@@ -204,8 +209,8 @@ export class Codec<A> implements LateEncoder {
   }
 
   /**
-   * Returns a reader's own copy of a value that is cached but can't be shared, such as one with a date. After
-   * `undefined`, call `decode`.
+   * Returns a reader's own copy of a value that is cached but can't be shared, such as one with a date. If this returns
+   * `undefined`, the caller must call `decode`.
    */
   copyOf(value: Value): A | undefined {
     return this.fast?.copyOf(value) as A | undefined
@@ -315,9 +320,9 @@ const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
 }
 
 const adviceFor = (message: string): string => {
-  // `SchemaBinary` has no code for its errors.
+  // The errors of `SchemaBinary` have no codes, so they are recognized by their text.
   if (message.includes("has no toCodec")) return ". Give each class of your own a codec, as `Schema.Class` does"
-  // It has no code for this one either.
+  // The error about unions is recognized by its text, too.
   if (!message.includes("union members")) return ""
   return (
     ". A union can store only one member of each kind without a tag. " +
@@ -389,7 +394,7 @@ const hasTransformation = (ast: SchemaAST.AST, seen: Set<SchemaAST.AST>): boolea
       return ast.types.some(isTransformed)
     case "Declaration":
       // A declared type may have a parser of the user's own, which could suspend. So it counts as a transformation.
-      // Effect's own types answer at once, unless their type parameters don't.
+      // Effect's own types never suspend, unless their type parameters do.
       return (
         !String((ast.annotations?.["representation"] as { readonly id?: string } | undefined)?.id).startsWith(
           "effect/"

@@ -2,14 +2,15 @@
  * Encodes and decodes the values of one collection. Each stored value has the number of the schema that it was written
  * under. So a value may need a migration, or may come from a newer version of the application (`newerValues.ts`).
  *
- * This process may see only a part of such a newer value. So `decode` *tracks* it: it records that the transaction has
- * read the value. A later write of the key then counts as an *update*, and a removal together with a copy counts as a
- * *move*. Both fail if they would lose the unseen part.
+ * This process may see only a part of such a newer value, for example not its new optional fields. Writing back what it
+ * has seen would lose the rest. So `decode` *tracks* the value: it records that the transaction has read it. If the
+ * transaction then writes that key, this counts as an *update*. If it removes the key and writes a copy elsewhere, this
+ * counts as a *move*. Both fail if they would lose the unseen part.
  *
  * | method | how it differs from `decode` |
  * | --- | --- |
  * | `decodeUntracked` | a later write of the key replaces the value, instead of updating it |
- * | `decodeOrError` | untracked, and returns `Undecodable` instead of throwing it. `track` makes up for the first |
+ * | `decodeOrError` | untracked until the caller calls `track`. Returns `Undecodable` instead of throwing it |
  * | `decodePastOrError` | like `decodeOrError`, for a value that was read outside the transaction |
  * | `decodeKnownField` | throws if this process has no codec for the field |
  * | `decodeIgnoringSchema` | uses the given codec, whatever the value's schema number is |
@@ -41,9 +42,12 @@ import type { Registration } from "./SchemaRegistry.ts"
 import { addWriteFence } from "./writeFences.ts"
 
 /**
- * When migrations run, if not at each read of a value. `onWhole`: a migration converts an object of many cells
- * (`collections/base/Parts.ts`). `onRewrite`: only `Migrations.migrate` converts, because the stored form of a value
- * decides where a search finds it.
+ * Says when migrations run, for a collection that can't run them at each read of a value.
+ *
+ * - `onWhole`: the collection stores one object in many cells, as a `DDoc` does. A migration converts that whole object
+ *   (`collections/base/Parts.ts`).
+ * - `onRewrite`: only `Migrations.migrate` converts, because the stored form of a value decides where a search finds
+ *   it.
  */
 export type Migrates = "onWhole" | "onRewrite"
 
@@ -53,7 +57,7 @@ export class CollectionValues<A> {
   private readonly registration: Registration
   private readonly codec: Codec<A> | undefined
   private readonly migrates: Migrates | undefined
-  /** Whether a value of this collection can hold one of another shape. */
+  /** Caches for each shape whether a value of this collection can contain a value of that shape (`mayBeCopyOf`). */
   private readonly holds = new WeakMap<Shape, boolean>()
 
   constructor(registration: Registration, codec: Codec<A> | undefined, migrates: Migrates | undefined) {
@@ -71,14 +75,16 @@ export class CollectionValues<A> {
    */
   registerSchema(tx: TxView): number {
     const schemas = this.registration.schemasIn(tx.store)
-    // An operation of another collection may write this one, as when it moves a value.
+    // The write may be part of another collection's operation, for example one that moves a value here. That operation
+    // checks only its own collection's fence, so this adds the fence of this collection.
     addWriteFence(tx, schemas.fence)
     return schemas.number ?? this.registration.register(tx, schemas)
   }
 
   /**
-   * For a write that stores no value, such as a pause. Registers the schema only if the collection has none, so that the
-   * catalog lists the collection. A further schema could stand in the way of other releases.
+   * Makes the catalog list the collection, for a write that stores no value, such as the pause of a job queue.
+   * Registers the schema only if the collection has none yet. Each further stored schema is one that other releases
+   * must be able to read.
    */
   registerCollection(tx: TxView): void {
     if (this.registration.schemasIn(tx.store).number !== undefined) return
@@ -115,6 +121,8 @@ export class CollectionValues<A> {
    * Otherwise the write fails if it updates such a value, or completes its move.
    */
   private keepUnseen(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
+    // `stored` is the value that this write replaces, if the transaction has seen a part of it. `source` is the stored
+    // value from which `input` was decoded, if it came from a newer version.
     const sightings = newerReads.of(tx)
     const stored = sightings?.has(key) === true ? tx.get(key) : undefined
     const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
@@ -132,8 +140,11 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Nothing tells a changed copy from a new value. So any value counts as a copy if its Schema can hold the original.
-   * An object of many cells always holds its own parts, so it has rules of its own for moves between them.
+   * Whether a value that is written to this collection may be a copy of a partly seen value. There is no way to tell a
+   * changed copy from a new value. So any value counts as a copy if its Schema can contain the original.
+   *
+   * The exception is an object of many cells and one of its own parts. Its Schema always contains these, so `Parts.ts`
+   * has its own rules for moves within the object.
    */
   private mayBeCopyOf({ collection, shape }: Sighting): boolean {
     if (this.migrates === "onWhole" && collection === this.registration.name) return false
@@ -156,7 +167,7 @@ export class CollectionValues<A> {
       return hasSameContent(this.knownPart(tx, value, key, codec), value)
         ? undefined
         : () => wouldLoseFields(key, number)
-    // A migration converts only the whole object, so `Parts` tests that.
+    // Here a migration converts only a whole object of many cells. So `Parts.ts` tests for losses, not this method.
     if (this.migrates === "onWhole") return undefined
     const migration = reading.migrations[0]!
     const later = () => this.decodeIgnoringSchema(migration.codec, value, key)
@@ -164,8 +175,11 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Like `lossOf`, for a value of a later Schema that `migration` leads back from. `id` identifies the content of the
-   * value, and `number` is its schema.
+   * Like `lossOf`, for a value of a later Schema that this process reads through a migration back. Nothing is lost if
+   * the value encodes to the same bytes after it was migrated back and forward again.
+   *
+   * `later` returns the value, decoded under that later Schema. `id` identifies its content, and `number` is its
+   * schema.
    */
   lossByMigration(
     { codec, roundTrip }: PreparedMigration,
@@ -193,9 +207,9 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Records that the caller gets a value that `decodeOrError` has decoded. From then on the
-   * transaction can't update or move it at the cost of what this process can't see. It may run the codec, so call it
-   * before the operation writes.
+   * Tracks a value that `decodeOrError` has decoded. Call this when the value is handed to the user. From then on, an
+   * update or a move in this transaction fails if it would lose what this process can't see. This may run the codec, so
+   * call it before the operation writes.
    */
   track(tx: TxView, value: Value, key: Key): void {
     if (newerReads.isAny && mayHideParts(this.readingOf(tx, schemaNumberOf(value.bytes))))
@@ -203,7 +217,8 @@ export class CollectionValues<A> {
   }
 
   private note(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
-    // The test is made now, because a codec that runs as an effect can do so only in an operation of its own collection.
+    // The value is tested for a loss now, and not at the later write. That write may belong to another collection, and
+    // a codec that runs as an effect can do so only in an operation of its own collection.
     let loss: (() => StoreError) | undefined
     try {
       loss = this.lossOf(tx, value, key, codec)
@@ -226,8 +241,9 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Encodes a value of another schema under the current one. Keeps its expiry time and its count of deliveries. A newer
-   * value only gets another number, so the caller must have found it complete (`examine`).
+   * Encodes a value of another schema under the current one. Keeps its expiry time and its count of deliveries. A value
+   * of a newer schema keeps its bytes, and only gets the current schema number. So the caller must first have checked
+   * with `examine` that this process sees all of it.
    */
   reencode(tx: TxView, value: Value, key: Key): Value {
     const number = this.registerSchema(tx)
@@ -292,18 +308,23 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Returns whether this process sees all of a value. Throws `StoreError`: `Undecodable` if it can't read the value,
-   * `InvalidInput` if it can't store what a migration makes of it, and `SchemaMismatch` if a migration would miss it.
+   * Checks a value, and returns whether this process sees all of it. Throws `StoreError`: `Undecodable` if it can't
+   * read the value, `InvalidInput` if it can't store what a migration makes of it, and `SchemaMismatch` if a migration
+   * should convert the value but would not (`checkBypassed`).
    */
   examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): boolean {
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
+    // The results of these calls are not needed. They throw if the value can't be read or stored.
     if (reading?.how === "migrate" && this.migrates !== "onWhole") this.knownPart(tx, value, key, codec)
     else this.decodeByReading(tx, reading, value, key, codec)
     if (this.migrates !== "onWhole") this.checkBypassed(tx, value, key, codec)
     return this.lossOf(tx, value, key, codec) === undefined
   }
 
-  /** Throws `StoreError` (`SchemaMismatch`) if a value would bypass a migration that changes it. */
+  /**
+   * Throws `StoreError` (`SchemaMismatch`) if a new migration would change a value, but will never run for it. That
+   * happens if the value's old Schema equals the current one, so that it is read as it is (`Comparison.bypassed`).
+   */
   private checkBypassed(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
     const { bypassed } = this.registration.schemasIn(tx.store)
     if (bypassed?.number !== schemaNumberOf(value.bytes)) return

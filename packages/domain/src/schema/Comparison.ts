@@ -3,15 +3,20 @@
  * the application reads its values, or why it can't. `SchemaRegistry.ts` asks it when a collection opens, and at the
  * first write. It only computes.
  *
- * A stored schema is *retired* once `migrate` has left no value of it, and *in use* if it is neither retired nor
- * dropped. A *line* separates the shapes before a migration from those after it (`ShapeOrder.ts`). A *migration back*
- * converts the values of a later release (`Migration.ts`).
+ * The words of this file:
+ *
+ * - A stored schema is *retired* once `migrate` has left no value of it. It is *in use* if it is neither retired nor
+ *   dropped.
+ * - One shape *fits* another if all its values read the same under the other. The other is then the same or *wider*.
+ * - Each migration draws a *line* between the shapes before it and those after it (`ShapeOrder.ts`). The store
+ *   *records* migrations, so that it still knows their lines after they have left the code.
+ * - A *migration back* converts the values of a later release (`Migration.ts`).
  *
  * For each stored schema, the first rule that applies wins:
  *
  * 1. The values of the application's own Schema are read as they are.
  * 2. A migration that matches runs, even if the values would also fit without it.
- * 3. Values never cross a migration that another process has recorded (`ShapeOrder.ts`).
+ * 3. If another process has recorded a migration between the two schemas, the values are not read without it.
  * 4. Values of a compatible schema are read as they are.
  * 5. Values of a newer schema are read without their new optional fields. A schema is newer if it can read everything
  *    that this process writes, or if it was registered after this application's own.
@@ -57,8 +62,9 @@ export interface Verdict {
   /** Why single values may fail. */
   readonly warning?: string | undefined
   /**
-   * Replaces `mismatch` if the values of a part lack a migration. A kept result must not stop a whole job queue, so only
-   * the reads of these values fail, and `Migrations.check` reports this while there are any.
+   * Set instead of `mismatch` if the values of a part (see `Declared.part`) lack a migration. For example, an old
+   * result of one job must not stop the whole job queue. So only the reads of these values fail, and `Migrations.check`
+   * reports this error while there are any.
    */
   readonly lacksMigration?: StoreError | undefined
 }
@@ -68,7 +74,10 @@ export interface Retirable {
   readonly record: SchemaRecord
   /** Whether the application can't use the collection until then. */
   readonly isBlocking: boolean
-  /** Set if a value that the application sees completely may get the application's schema number. */
+  /**
+   * How to read the values of this schema. If it is set, each value that the application sees completely may simply get
+   * the application's schema number.
+   */
   readonly reading: Reading | undefined
 }
 
@@ -84,7 +93,10 @@ export interface UnusedMigration {
 /** A collection as an application declares it. */
 export interface Declared {
   readonly name: string
-  /** Set for a part of the collection (`ValuePlaces`): the option that has its Schema. */
+  /**
+   * Set if this is a *part* of the collection: a further Schema in it, such as that of the results of a job queue
+   * (`ValuePlaces`). It is the name of the option that has this Schema.
+   */
   readonly part?: string | undefined
   readonly description: Description
   /** The description as JSON. */
@@ -105,7 +117,7 @@ export const mismatchOf = (collection: string, message: string): StoreError => s
 const howToDrop = (name: string): string =>
   `To delete it with its data, call Migrations.drop or run \`weft drop ${/^[\w.:/-]+$/.test(name) ? name : "NAME"} --yes\``
 
-/** The ways out for a developer who needs none of the stored values. */
+/** The advice in an error message for a developer who needs none of the stored values. */
 export const withoutValues = (name: string): string =>
   `If it is empty, Migrations.migrate gives it this Schema. ${howToDrop(name)}`
 
@@ -157,8 +169,9 @@ export class Comparison {
     const { migrations, readThrough } = this.stored.history
     return [
       ...migrations.map(({ from, to }) => ({ from, to: this.numbered(to) })),
-      // A release that has only read through a migration has no schema number. It lies after all schemas that were
-      // registered then, even if its Schema equals one of them. Adding 0.5 sorts it before the next one.
+      // A release that has used a migration only for reading has not registered its Schema, so that has no number. It
+      // counts as later than all schemas that were registered at that time, even if it equals one of them. `after` is
+      // the highest of their numbers, and adding 0.5 sorts it before the next schema.
       ...readThrough.map(({ after, from, to }) => ({
         from,
         to: { shape: to, number: Math.max(this.withNumber(to, 0).number, after + 0.5) }
@@ -197,12 +210,15 @@ export class Comparison {
   }
 
   /**
-   * Returns the `from` of the migrations that the store does not know yet, if one of them converts stored values.
-   * `isInvisible` says that such values also fit the application's Schema. Only the record would then tell a later release
-   * that they need a migration.
+   * Returns the migrations that the store must record before the application reads, as their `from` shapes. These are
+   * the ones that the store does not know yet, provided that one of them converts stored values.
    *
-   * If the application's Schema equals one that is in use, the record would also apply to the values and the processes of
-   * that schema. A release that only reads must not stop them, so only its first write records its migrations.
+   * `isInvisible` says that those stored values also fit the application's Schema. Without the record, a later release
+   * would then have no way to notice that they need a migration.
+   *
+   * Nothing is returned if the application's Schema equals one that is in use. The record would then also apply to the
+   * values and the processes of that schema. A release that only reads must not stop these, so its migrations are
+   * recorded only by its first write.
    */
   unrecorded(verdicts: ReadonlyArray<Verdict>): {
     readonly shapes: ReadonlyArray<Shape>
@@ -223,8 +239,9 @@ export class Comparison {
   }
 
   /**
-   * Returns the record of a `migrate` that has fenced off the application's Schema. A Schema that has never written has no
-   * number. It is fenced off if it lies before a finished migration.
+   * If `migrate` has forbidden writes under the application's Schema, returns the store's record of that. A Schema that
+   * has never been written under has no number by which a record could name it. It counts as forbidden if it lies
+   * before a migration that `migrate` has finished.
    */
   get fence(): FencedSchema | undefined {
     const own = { shape: this.declared.description.value!, number: this.ownNumber }
@@ -267,9 +284,11 @@ export class Comparison {
     return this.lines.filter((line) => ShapeOrder.isPast(own, line)).map(({ from }) => from)
   }
 
+  /** Lists why a migration does not apply to the values of a stored schema. Empty if it does. */
   private whyNotMatching(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
     if (isBack === true && this.fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
-    // The values of an earlier, narrower Schema also fit the later one, but the forward migration has never converted them.
+    // The values of an earlier, narrower Schema may happen to fit the `from` of a migration back. But the forward
+    // migration has never converted them, so they must not be converted back.
     if (isBack === true && stored.number < this.ownNumber && !ShapeOrder.fits(shape, stored.shape))
       return ["value: it is no later form of the Schema of the migration back"]
     return ShapeOrder.whyNotMatching(stored, this.withNumber(shape), this.lines)
@@ -292,7 +311,8 @@ export class Comparison {
     const own = { shape: this.declared.description.value!, number: this.ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
     if (!this.fitsOwnRatherThan(stored.shape, shape) || !ShapeOrder.fits(own.shape, shape)) return false
-    // The wider Schema has written without a migration, so there is none to undo. This release removes its fields again.
+    // A later release has written under the wider Schema, and needed no migration for that. So there is nothing to
+    // undo. This migration is a true forward one, which removes that release's fields again.
     if (this.hasGrownInto(shape)) return false
     const line = this.recordedLine(shape)
     return line === undefined || !ShapeOrder.isPast(own, line)
@@ -316,9 +336,12 @@ export class Comparison {
   }
 
   /**
-   * Whether the values of a schema lie before the `from` of one of the application's new migrations. That happens if a
-   * later migration leads back to an earlier shape. Once the store knows that migration, no old value was left, and values
-   * of that shape are new ones.
+   * Whether the values of a schema are older than the `from` of one of the application's new migrations, and so still
+   * need an earlier migration. For example, the Schema went from A to B, and now goes back to A. Old values of A would
+   * be taken for current ones.
+   *
+   * This applies only until the store has recorded the new migration. No old value was left at that time, so values of
+   * that shape are new ones from then on.
    */
   private isBeforeOwnMigration(record: SchemaRecord): boolean {
     if (!this.records.includes(record) || this.stored.history.retired.includes(record.number)) return false
@@ -357,8 +380,8 @@ export class Comparison {
   }
 
   /**
-   * Returns how to read the values of a dropped schema. Such values exist only if an interrupted take has put
-   * them back after the drop. They are read if they fit or have a migration, and refused otherwise.
+   * Returns how to read the values of a dropped schema. Such values exist only if a take from a queue was interrupted,
+   * and has put its items back after the drop. They are read if they fit or have a migration, and refused otherwise.
    */
   private readingOfDropped(record: SchemaRecord): Reading | undefined {
     const { key, kind, value } = descriptionOf(record)
@@ -391,7 +414,8 @@ export class Comparison {
       )
     }
     if (migrations.length > 0) {
-      // An application may have declared its way back as a plain migration. The store knows which Schema came first.
+      // A migration back may have been declared as a plain migration. The store's history then shows that these values
+      // are newer.
       const isNewer =
         migrations[0]!.isBack === true || (number > own.number && ShapeOrder.isBefore(own, stored, this.lines))
       return { number, reading: { how: "migrate", migrations, isNewer } }
@@ -421,8 +445,9 @@ export class Comparison {
   }
 
   /**
-   * Whether the application's schema is retired, and may write again. Later schemas were never compared with it. So it must
-   * fit them like a new one, or its first write would stop their processes.
+   * Whether the application's schema is retired, but is allowed to be written under again. Schemas that were registered
+   * since were never compared with it. So it must pass the same test as a new Schema: it must be able to read their
+   * values. Otherwise its first write would stop the processes that use them.
    */
   private get mustRegisterAnew(): boolean {
     const { fenced, retired } = this.stored.history
@@ -431,8 +456,10 @@ export class Comparison {
   }
 
   /**
-   * Returns a new migration that the stored values of the application's own schema would bypass. That happens if the
-   * migration removes the optional fields of a later release, which has read these values as they are.
+   * Returns a new migration that will not run for some values that it is meant for. For example, release 2 has added an
+   * optional field to the Schema of release 1, and has read the old values as they are. Release 3 removes the field
+   * again by a migration, so its Schema equals that of release 1. The values of release 1 then count as its own, and
+   * bypass the migration.
    */
   get bypassed(): { readonly number: number; readonly migration: PreparedMigration } | undefined {
     const migration = this.forward.find((each) => this.hasGrownInto(each.shape) && !this.isRecorded(each))
@@ -458,8 +485,9 @@ export class Comparison {
   }
 
   /**
-   * Returns how to read the values that a stored schema shares with the application's. Equal bytes mean the same only if
-   * both schemas have grown from one, with no migration on the way.
+   * Returns how the application can read those values of a stored schema that its own Schema also accepts. Returns
+   * `undefined` unless both schemas are widenings of one common schema, with no migration on the way. Only then do
+   * equal bytes mean the same under both.
    */
   private sharedReading({ number }: SchemaRecord): Reading | undefined {
     const stored = this.numbered(number)
@@ -474,8 +502,9 @@ export class Comparison {
   }
 
   /**
-   * Says what the running release can't do once the application writes. The store knows no releases, so the latest schema
-   * in use stands for the running one. `undefined` if nothing changes, or the application has written already.
+   * Returns a warning about what the release that is running now can't do once this application writes. The store knows
+   * nothing of releases, so the latest schema in use stands for the running one. Returns `undefined` if nothing
+   * changes, or the application has written already.
    */
   get effectOnRunning(): string | undefined {
     const shape = this.declared.description.value

@@ -61,8 +61,8 @@ const maxCachedKeys = 2048
 export class KeyOf<K> {
   readonly shape: Shape.Shape
   /**
-   * Some parts of a key may not sort by their value (`keyOrder.ts`). A range then needs a `prefix` of this many parts
-   * before it may rely on the order. Usually 0.
+   * Some parts of a key may not sort by their value (`keyOrder.ts`). A range may then rely on the order of keys only if
+   * its `prefix` fixes this many first parts. Usually 0.
    */
   readonly unorderedParts: number
   readonly label: string
@@ -157,7 +157,10 @@ export class KeyOf<K> {
     }
   }
 
-  /** Appends a whole key, or the first parts of a tuple. All keys that equal the bound begin with the result. Throws like `encode`. */
+  /**
+   * Encodes a bound of a range, which is a whole key or the first parts of a tuple, and appends it to `prefix`. All
+   * keys that match the bound begin with the result. Throws like `encode`.
+   */
   encodeBound(prefix: Key, bound: unknown): Key {
     const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.wholeLength
     if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound)

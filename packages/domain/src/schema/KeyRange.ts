@@ -30,13 +30,15 @@ type Bound<K> = K | (K extends readonly [infer First, ...infer Rest] ? readonly 
 /**
  * Selects keys by their value. Without bounds it selects all. The bounds mean the same in `reverse`.
  *
- * If the keys are tuples, `from`, `after`, `until` and `through` may have only their first parts. Then only these parts are
- * compared, as in SQL's `(a, b) <= (1, 2)`. So `through: [1]` includes all keys that begin with 1, and `after: [1]` none of
- * them. In keys of different lengths, a bound that is a whole key stands only for that key.
+ * If the keys are tuples, `from`, `after`, `until` and `through` may have only their first parts. Then only these parts
+ * are compared, as in SQL's `(a, b) <= (1, 2)`. So `through: [1]` includes all keys that begin with 1, and `after: [1]`
+ * none of them. If the Schema allows tuples of different lengths, a bound that is itself a valid key stands only for
+ * that key, and not for the longer keys that begin with it.
  *
- * Weft doesn't know the order of other types that encode to text, such as `SemVerFromString`. And a union of numbers, bigints
- * or decimals sorts by type first. For these, `reverse` and the bounds that need an order fail with `InvalidInput`, unless
- * `prefix` fixes all such parts.
+ * Some keys don't sort by their value. One case is a type that encodes to text and whose order Weft doesn't know, such
+ * as `SemVerFromString`. The other is a union of numbers, bigints or decimals, which sorts by type first. For such
+ * keys, `reverse`, `from`, `after`, `until` and `through` fail with `InvalidInput`, unless `prefix` fixes all such
+ * parts.
  */
 export interface Bounds<K> {
   /** Selects only this key. In an index, that may be many entries. `undefined` fails with `InvalidInput`. */
@@ -60,7 +62,10 @@ export interface Bounds<K> {
 export interface Range<K> extends Bounds<K> {
   /** Returns at most this many. */
   readonly limit?: number | undefined
-  /** Skips this many first. They are read but not decoded, so the cost grows with it. The cursors of `page` skip for free. */
+  /**
+   * Skips this many first. They are read but not decoded, so the cost grows with the offset. A cursor of `page` has no
+   * such cost.
+   */
   readonly offset?: number | undefined
   /** Starts from the highest key. */
   readonly reverse?: boolean | undefined
@@ -122,7 +127,10 @@ export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefine
   }
 }
 
-/** Reads the parts of a range between `gaps`, up to its limit. `read` must fill the limit of a part, unless that has no more rows. */
+/**
+ * Reads the parts of a range that lie between `gaps`, up to the range's limit. `read` must return as many rows as the
+ * limit of a part allows, unless that part has fewer.
+ */
 export const readAroundGaps = <A>(
   range: Commit.Range,
   gaps: SelectedRange["gaps"],

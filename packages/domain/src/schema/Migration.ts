@@ -10,8 +10,9 @@ export interface Migration<in out From, out To> {
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
   /**
-   * For a migration back: returns a later value, and what is left of it after the way back and forth. `"allowLoss"` if
-   * the application accepts any difference. `migrationBack` sets it.
+   * Only for a migration back. Gets a value of the later Schema, and returns it together with what it becomes when it
+   * is converted to the current Schema and back again. `"allowLoss"` if the application accepts any difference.
+   * `migrationBack` sets it.
    */
   readonly roundTrip?: ((value: From) => readonly [before: unknown, after: unknown]) | "allowLoss" | undefined
 }
@@ -19,8 +20,8 @@ export interface Migration<in out From, out To> {
 /** Says when a process may update or move a value that it reads through a migration back. By default, never. */
 export interface BackOptions<Later, Current> {
   /**
-   * The function of the later version's `migration`. A value may be updated if it survives the way back and forth:
-   * `up(down(value))` equals it. For other values, the update fails with `Undecodable`.
+   * The function of the later version's `migration`. With it, a value may be updated if converting it down and up again
+   * loses nothing: `up(down(value))` equals the value. For other values, the update fails with `Undecodable`.
    */
   readonly up?: ((value: Current) => Later) | undefined
   /** Lets every update succeed. Whatever `down` drops is then lost. */
@@ -41,10 +42,12 @@ export interface BackOptions<Later, Current> {
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
  *   ones. To turn euros into cents, also rename the field or add one. Only `(value) => value` from the current Schema
  *   is ignored, because it would change nothing.
- * - `from` is wider than the current Schema, which has values already, and the migration would convert earlier values
- *   that needed none so far. Use `migrationBack`, or exactly the Schema of those values.
- * - The migration matches no stored Schema, and old values would be read without it. The error lists the differences.
- *   If no values would, or once the current Schema has values, this is only a warning in the log and in `check`.
+ * - `from` is wider than the current Schema, values of the current Schema are stored already, and the migration would
+ *   convert older values that were read without one so far. Use `migrationBack`, or give it exactly the Schema of those
+ *   values.
+ * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
+ *   probably wrong, and the error lists the differences. If there are no such values, or once values of the current
+ *   Schema are stored, this is only a warning in the log and in `check`.
  */
 export const migration = <S extends Schema.Constraint, B>(
   from: S,
@@ -58,9 +61,9 @@ export const migration = <S extends Schema.Constraint, B>(
  * Makes a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
  * before that Schema, so that both versions can run side by side, and you can roll back.
  *
- * It converts the values of `from`, and those that fit `from` but not the current Schema. So it never touches what this
- * version could read before. It is no mistake that it matches nothing, and it changes no index. To undo a finished
- * migration, pass the collection to `Migrations.migrate`.
+ * It converts the values that were written under `from`, and those that fit `from` but not the current Schema. So it
+ * never touches what this version could read before. Unlike a `migration`, it need not match any stored Schema, and it
+ * changes no index. To undo a finished migration, pass the collection to `Migrations.migrate`.
  *
  * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
  * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the transaction

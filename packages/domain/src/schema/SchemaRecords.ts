@@ -41,15 +41,18 @@ export interface History {
    */
   readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
   /**
-   * The migrations through which processes have read before they wrote. Their own schemas had no numbers yet. `after` is
-   * the highest number at the time.
+   * The migrations that processes have used for reading before their first write. Their own schemas had no numbers yet,
+   * so `to` is a shape. `after` is the highest schema number at that time.
    */
   readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
   /** The schemas under which `migrate` has forbidden to write. */
   readonly fenced: ReadonlyArray<FencedSchema>
   /** The numbers of the schemas of which `migrate` has left no value. */
   readonly retired: ReadonlyArray<number>
-  /** The schemas that `migrate` is about to retire. No process has written under one since `revision` began. */
+  /**
+   * The schemas that `migrate` is about to retire, each with the revision that it has begun for that. A write under
+   * such a schema takes it off this list.
+   */
   readonly retiring: ReadonlyArray<{ readonly number: number; readonly revision: number }>
   /** Schemas from before the collection was dropped. */
   readonly dropped: ReadonlyArray<number>
@@ -57,11 +60,14 @@ export interface History {
   readonly isDropping: boolean
   /** Set if that drop is part of a reset, after which all processes go on. */
   readonly isReset?: true
-  /** The revision that the last drop has begun (`revision.ts`), or 0. */
+  /** The revision that began with the last drop (`revision.ts`), or 0. */
   readonly droppedIn: number
 }
 
-/** A schema whose values `migrate` has converted to the schema `to`, and the revision that began then. */
+/**
+ * A schema under which writes are forbidden, because `migrate` converts its values to the schema `to`. `revision` is
+ * the revision that began with that ban.
+ */
 export interface FencedSchema {
   readonly number: number
   readonly to: number

@@ -3,10 +3,11 @@
  * collection's other Schemas.
  *
  * Before its first operation on a store, a collection compares its Schema with the stored schemas (`Comparison.ts`).
- * The schema is registered by the first write, in that write's transaction. So if a release is rolled back before it
- * has written, it leaves no schema that could confuse the older release. Later writes read no schema. Only the
- * migrations that convert stored values are recorded at once, because a later release must not read these values
- * without them.
+ * The schema is registered by the first write, in that write's transaction. Later writes read no schema. So if a
+ * release is rolled back before it has written, it leaves no schema that could confuse the older release.
+ *
+ * There is one thing that opening does write. It records the migrations that convert stored values, because a later
+ * release must not read these values without them.
  *
  * Each handle has one `Registration`, which is also its `Opening`. A *part* of a collection is a further Schema in it,
  * such as that of the results of a job queue, and has a `Registration` of its own. A *fence* says whether this process
@@ -67,6 +68,7 @@ export interface KnownSchemas {
   readonly since: number
   readonly fence: WriteFence
   readonly purpose: Purpose
+  /** A new migration that the stored values of this process's own schema would bypass, if there is one. */
   readonly bypassed: Comparison["bypassed"]
 }
 
@@ -105,11 +107,13 @@ export interface Findings {
 }
 
 /**
- * Why a collection is opened, if not to `use` it:
- * - `check` records nothing in the store.
- * - `repair` accepts old values. It is for `removeUnreadable`, and for `migrate` in a new revision.
- * - `migrate` may also lift a fence.
- * - `retire` also accepts the schemas that `migrate` may retire.
+ * Why a collection is opened:
+ * - `use`: for the operations of the application.
+ * - `check`: only to compare the schemas. This records nothing in the store.
+ * - `repair`: accepts old values even if `mustMigrateFirst` is set. It is for `removeUnreadable`, and for `migrate`
+ *   when it must open the collection again because the revision has changed.
+ * - `migrate`: like `repair`, and may also write under a schema that an earlier `migrate` has fenced off.
+ * - `retire`: like `repair`, and also accepts the schemas that `migrate` may retire.
  */
 type Purpose = "use" | "check" | "repair" | "migrate" | "retire"
 
@@ -138,7 +142,10 @@ export class Registration {
   private readonly historyKey: Key
   /** Whether the collection was made from a stored schema, without its application. */
   isAdopted = false
-  /** A key that writers read by `getUsuallyAbsent`. Opening reads it too, which saves the first write a round trip. */
+  /**
+   * A key that the writers of this collection read with `getUsuallyAbsent`. Once that function has found the key
+   * absent, it needs no round trip. So opening reads the key, too, which saves the first write one.
+   */
   usuallyAbsent: Key | undefined = undefined
   private readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
   private readonly schemasByStore = new WeakMap<object, KnownSchemas>()
@@ -188,9 +195,11 @@ export class Registration {
         ? this.inspect(purpose)
         : Effect.zipWith(this.inspect(purpose), opened, (findings) => findings, { concurrent: true })
       if (mismatches.length > 0) return yield* mismatches[0]!
-      // A worker whose results are fenced off would run each job in vain. So the fence of a part stops all writes.
+      // If a part is fenced off, all writes to the collection are refused. Otherwise a worker whose results are fenced
+      // off would run each job in vain.
       for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
-      // Operations of the application may use this handle, and rely on a complete opening.
+      // A check normally leaves its result in the handle. But if the application already uses this handle, its
+      // operations rely on a complete opening. So the collection is opened for use instead.
       if (purpose === "check" && this.usedIn(store) !== undefined) return yield* this.open
       const isTrial = purpose === "check" || purpose === "retire"
       if (unrecorded.shapes.length > 0 && !isTrial) yield* this.recordMigrations(unrecorded.isInvisible)
@@ -209,8 +218,9 @@ export class Registration {
   }
 
   /**
-   * Records the migrations through which this process reads. If that fails, as for a user who may only read, the process
-   * goes on unless the record `isNeeded`: without the migration, a later release would not notice any difference.
+   * Records in the store the migrations through which this process reads. That may fail, for example for a user who may
+   * only read. The process then goes on, unless `isNeeded` is set. That flag says that the old values also fit the new
+   * Schema, so that only this record can tell a later release to migrate them.
    */
   private recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
     const record = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
@@ -287,6 +297,7 @@ export class Registration {
       const { usuallyAbsent } = this
       const key = revisionKey(this.name)
       Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
+      // The result is not needed. The call lets `getUsuallyAbsent` remember that the key is absent.
       if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
       const comparison = this.compare(tx)
       const verdicts = this.verdicts(comparison, purpose)
@@ -308,7 +319,11 @@ export class Registration {
     })
   }
 
-  /** A new collection begins with its first schema. After a drop it may use an old one again, which the history shows. */
+  /**
+   * If the collection has no schema yet, returns the cell that changes when any process stores one. For a new
+   * collection that is the cell of schema number 1. After a drop it is the history, because an old schema may come into
+   * use again.
+   */
   private firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
     if (isFreed(stored)) return { key: this.historyKey, version: tx.versionOf(this.historyKey), isOwn: () => false }
     if (stored.records.length > 0) return undefined
@@ -368,6 +383,9 @@ export class Registration {
     return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(record.text) as Records.Description) } }
   }
 
+  /**
+   * For `mustMigrateFirst`: turns each verdict that needs a migration into a mismatch, as long as such values are left.
+   */
   private refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
     return verdicts.map((verdict) => {
       const { number, reading } = verdict
@@ -383,6 +401,9 @@ export class Registration {
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
   private rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
+    // `since` is the revision from which on this process uses the collection. A fence that was set after that always
+    // stops it. An older fence stops it unless that fence was lifted, or this process is a later release that merely
+    // has the same Schema again (`mayLift`).
     const before = usedSince(store, this.name, this.usedIn(store)?.since, revision)
     const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
     const since = mayLift && purpose === "migrate" ? revision : before
@@ -393,7 +414,8 @@ export class Registration {
       key: revisionKey(this.name),
       cell,
       refusal: isRefused ? wasMigrated(this.name) : undefined,
-      // Many transactions may notice the new revision. Those that come late need not open the collection once more.
+      // Many transactions may notice the new revision, and call this. Once one has opened the collection again, the
+      // fence is another object, and the others need do nothing.
       renew: Effect.suspend(() =>
         this.fenceIn(store) === fence ? this.openFor(purpose === "migrate" ? "repair" : purpose) : Effect.void
       )
@@ -405,15 +427,18 @@ export class Registration {
     const { comparison, store, verdicts } = opened
     const { fence, isDropped, since } = this.rightToWrite(opened, purpose)
     const { own, stored } = comparison
+    // The schema number is cached only if the first write has nothing to add to the store.
     const isComplete = own !== undefined && this.historyAfterWrite(stored.history, own.number) === stored.history
-    // A dropped schema may come into use again, with migrations that change how its values are read.
+    // The readings of dropped schemas are not cached. Such a schema may come into use again, with migrations that
+    // change how its values are read.
     const live = verdicts.filter(({ number }) => !stored.history.dropped.includes(number))
     const readings = new Map(live.map(({ number, reading }) => [number, reading]))
     const advice =
       "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
     const unused = comparison.unusedMigrations(verdicts)
-    // A suspect migration is refused only in the deploy that brings a new Schema. Once that Schema is registered, the
-    // application is in use, and refusing to open would cause an outage.
+    // A *suspect* migration matches no stored schema, while old values are read without any. It is refused only in the
+    // deploy that brings a new Schema. Once that Schema is registered, the application is in use, and refusing to open
+    // would cause an outage.
     const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
     const mismatches = [
       ...(stored.history.isDropping ? [beingDropped(this.name, stored.history)] : []),
@@ -494,12 +519,15 @@ export class Registration {
     const comparison = this.compare(tx)
     const { history, records } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name, history)
-    // Another process may have registered its schema since this one opened the collection.
+    // Another process may have registered its schema since this one opened the collection, so the schemas are compared
+    // again. A mismatch that depends on values is ignored for a schema that the opening has accepted already.
     for (const { dependsOnValues, mismatch, number } of this.verdicts(comparison, schemas.purpose))
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
     const { number } = own ?? (schemas.registered = this.addRecord(tx, records))
     const next = this.historyAfterWrite(history, number)
+    // After a drop the history is always written, because other processes watch it for the first schema
+    // (`firstSchema`).
     if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
     if (own !== undefined && this.isCommitted(tx, own.key) && !isOlderThan(tx, schemas)) {
       schemas.number = number
@@ -510,8 +538,8 @@ export class Registration {
   }
 
   /**
-   * Whether stored schemas of the same kind keep this Schema out, whichever values there are: it can't read one of them,
-   * or `migrate` has fenced it off.
+   * Whether the stored schemas forbid this Schema, whichever values the collection has. That is so if it can't read one
+   * of them, or `migrate` has fenced it off. Returns false if the collection is stored as another kind.
    */
   isKeptOut(tx: TxView): boolean {
     const comparison = this.compare(tx)
@@ -547,7 +575,8 @@ export class Registration {
    * would remove them. The schema's number must not be cached then.
    */
   private isCommitted(tx: TxView, recordKey: Key): boolean {
-    // If a pending commit of this process writes the history, `versionOf` waits for its outcome.
+    // The result is not needed. If a pending commit of this process writes the history, `versionOf` waits for its
+    // outcome.
     tx.versionOf(this.historyKey)
     return tx.versionOf(recordKey) > 0 && !tx.determines(this.historyKey)
   }
@@ -583,8 +612,10 @@ export class Registration {
     const verdict = this.verdictOn(comparison, record)
     const { mismatch, reading } = verdict
     if (mismatch !== undefined) throw mismatch
+    // The reading is not cached if the schema is uncommitted or dropped, or if this attempt's snapshot is outdated.
     if (tx.versionOf(record.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
-    // These values need a migration that the store does not know yet, and only an opening records it.
+    // These values need a migration that the store has not recorded yet. Only an opening records it, so the transaction
+    // opens the collection again.
     if (comparison.unrecorded([verdict]).isInvisible && this.options.mustMigrateFirst !== true)
       reopen(tx, schemas.fence)
     schemas.readings.set(number, reading)
@@ -593,8 +624,8 @@ export class Registration {
 }
 
 /**
- * Whether an attempt's snapshot lacks the drop or migration after which the collection was opened. What it finds of the
- * schemas is then outdated, and must not be kept for other transactions.
+ * Whether an attempt reads a state from before the last drop or migration that the opening has seen. What it finds of
+ * the schemas is then outdated, and must not be cached for other transactions.
  */
 const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version < (fence.cell?.version ?? 0)
 

@@ -12,8 +12,8 @@ import { membersOf, typeIdOf } from "./keyParts.ts"
 type AST = SchemaAST.AST
 
 /**
- * Gets a value that has just been decoded, and returns an equal one. In a union it may get the value of another member, so it
- * returns what does not fit unchanged.
+ * Gets a value that has just been decoded, and returns an equal one with its fields in order. In a union it may get the
+ * value of another member. So it returns a value unchanged if that is not of the expected kind.
  */
 export type Orderer = (decoded: any) => unknown
 
@@ -21,7 +21,10 @@ const identity: Orderer = (decoded) => decoded
 
 const known = new WeakMap<AST, Orderer>()
 
-/** Only for a Schema without a transformation. Effect's parser decodes all others, and keeps the declared order. */
+/**
+ * Returns the `Orderer` of a Schema, which must have no transformation. Other Schemas need none, because Effect's
+ * parser decodes them, and keeps the declared order.
+ */
 export const ordererOf = (ast: AST): Orderer => {
   if (!known.has(ast)) known.set(ast, make(ast))
   return known.get(ast)!

@@ -66,7 +66,10 @@ export const hasOrder = (ast: AST): boolean => {
   }
 }
 
-/** The Schema's own transformation may normalize a key, for example to lower case. So the key still passes it both ways. */
+/**
+ * Returns a transformation that encodes a key with the Schema's own encoding, and decodes it again. That encoding is
+ * not what is stored, but it may normalize the key, for example to lower case, and that must still happen.
+ */
 const normalizing = (ast: AST) => {
   const [encode, decode] = [SchemaParser.encodeEffect(schemaOf(ast)), SchemaParser.decodeEffect(schemaOf(ast))]
   return SchemaTransformation.makeTransformation({
@@ -105,7 +108,7 @@ const rewrite = (ast: AST): AST => {
 
 const known = new WeakMap<AST, AST>()
 
-/** A recursive Schema must come back to the same node, or its shape would have no end. */
+/** `rewrite` with a cache. A recursive Schema must come back to the same node, or its shape would have no end. */
 const rewriteOnce = (ast: AST): AST => {
   if (!known.has(ast)) known.set(ast, rewrite(ast))
   return known.get(ast)!
@@ -116,8 +119,9 @@ export const sortable = ({ ast }: Pick<Schema.Constraint, "ast">): Schema.Codec<
   schemaOf(rewriteOnce(ast))
 
 /**
- * Whether a part is of another type, such as a version or an IP address, and is stored as text. The order of the text is
- * rarely that of the values. If such a type encodes to numbers or tuples, these are taken for its order.
+ * Whether a part is stored as text although it is of another type, such as a version or an IP address. The order of the
+ * text is rarely that of the values. If such a type encodes to numbers or tuples instead, their order is assumed to be
+ * the right one.
  */
 const isUnordered = (ast: AST, seen = new Set<AST>()): boolean => {
   if (seen.has(ast) || hasOrder(ast)) return false
@@ -146,8 +150,11 @@ const numericTypeOf = (ast: AST): string | undefined => {
 }
 
 /**
- * The store sorts by type first, so 5 comes before 1n. Returns how many parts a prefix needs, so that no two keys of these
- * Schemas can differ in this way. `outer` has the pairs of tuples around them, which ends a recursion.
+ * Finds the parts in which a key of `first` and a key of `second` can have different numeric types. The store sorts by
+ * type first, so 5 comes before 1n. Returns how many first parts a prefix must fix to rule that out: 0 if it can't
+ * happen, and `Infinity` if no prefix is enough.
+ *
+ * `outer` has the pairs of tuples that enclose these two Schemas. It stops the recursion for a recursive Schema.
  */
 const mixedParts = (first: AST, second: AST, outer: ReadonlyArray<readonly [AST, AST]> = []): number => {
   const between = (a: AST, b: AST): number => {
@@ -164,7 +171,7 @@ const mixedParts = (first: AST, second: AST, outer: ReadonlyArray<readonly [AST,
         AST
       ]
       if (mixedParts(p, q, [...outer, [a, b]]) > 0) parts = i < length ? i + 1 : Infinity
-      // Different tags decide the order of two tuples.
+      // If the two tuples have different literals here, these decide their order, and later parts don't matter.
       if (p._tag === "Literal" && q._tag === "Literal" && p.literal !== q.literal) break
     }
     return parts
@@ -173,7 +180,10 @@ const mixedParts = (first: AST, second: AST, outer: ReadonlyArray<readonly [AST,
   return sortedMembersOf(first).reduce((most, a) => others.reduce((n, b) => Math.max(n, between(a, b)), most), 0)
 }
 
-/** Returns how many parts a prefix needs, so that the keys with it sort by value. Usually 0, and at most `Infinity`. */
+/**
+ * Returns how many first parts a prefix must fix, so that the keys with that prefix sort by value. Usually 0.
+ * `Infinity` if no prefix is enough.
+ */
 export const unorderedParts = (ast: AST): number =>
   Math.max(
     mixedParts(ast, ast),

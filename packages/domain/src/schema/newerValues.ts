@@ -141,7 +141,10 @@ class NewerReads {
 
 export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
 
-/** Throws `StoreError` (`Undecodable`) if this completes a move. */
+/**
+ * Records that the transaction has removed a value, or has written a possible copy of it. Throws `StoreError`
+ * (`Undecodable`) if it has now done both, because that move would lose the unseen part.
+ */
 export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): void => {
   if (half === "isRemoved" ? seen.isCopied : seen.isRemoved) throw seen.loss()
   seen[half] = true

@@ -8,7 +8,7 @@
  * - A recursive value may be nested deeper than `SchemaBinary` reads.
  * - A number with a fixed width has no `-0`.
  *
- * Two losses are what the Schema asks for, and don't count: fields that a struct does not declare, and what a
+ * Two losses don't count, because the Schema asks for them: fields that a struct does not declare, and what a
  * transformation does to a value on purpose, such as rounding it.
  */
 import * as Cause from "effect/Cause"
@@ -226,6 +226,7 @@ const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [nu
   if (Option.isOption(value)) return Option.isSome(value) ? [[0, value.value]] : []
   if (Result.isResult(value)) return [[Result.isSuccess(value) ? 0 : 1, Result.merge(value)]]
   if (Exit.isExit(value)) return Exit.isSuccess(value) ? [[0, value.value]] : itemsOf(value.cause, parameters)
+  // The type of the errors is the last parameter but one, in both `Cause` and `Exit`.
   if (Cause.isCause(value)) return value.reasons.filter(Cause.isFailReason).map(({ error }) => [parameters - 2, error])
   if (!Predicate.isIterable(value)) return undefined
   const items = Array.from(value)

@@ -80,6 +80,7 @@ class Builder {
   private node(shape: Exclude<Shape.Shape, { t: "ref" }>, path: ReadonlyArray<Ancestor>): Representation {
     switch (shape.t) {
       case "coded": {
+        // For a time, a check of its range stands in for the transformation, so the result stays exact.
         if (isTime(shape)) return this.build({ ...shape.encoded, checks: [...shape.encoded.checks!, timeRange] }, path)
         // Only the encoded side of a transformation can be rebuilt. For a class without checks, that accepts the same
         // values. Any other transformation may refuse some, so the result is not exact.

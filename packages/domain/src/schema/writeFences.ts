@@ -2,9 +2,9 @@
  * Makes a commit check that the collections which it writes have not been migrated or dropped since this process opened
  * them (`schema/revision.ts`).
  *
- * Each collection has one cell for that, which the process has read when it opened the collection. The commit names that
- * version, so the check costs no read. The cell joins the read set only at the commit. A transaction that waits would
- * otherwise follow all changes of the collection.
+ * Each collection has one cell for that, its revision. The process has read that cell when it opened the collection.
+ * The commit names the version of that time, so the check costs no read. The cell joins the read set only at the
+ * commit. Otherwise a transaction that waits for a change would follow all changes of the collection.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -29,9 +29,10 @@ export interface WriteFence {
   /** Why the process must not write. */
   refusal: StoreError | undefined
   /**
-   * Set while the process knows of no Schema in the collection. Another process may then create it with any kind or Schema,
-   * which begins no revision. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
-   * says whether a value of the cell is this process's Schema.
+   * Set while the collection has no Schema, as far as this process knows. Another process may then create it with any
+   * kind or Schema. That does not raise the revision, so a second cell must be checked. `key` is a cell that such a
+   * creation would change, and `version` is its version at the opening. `isOwn` says whether a value of that cell is
+   * this process's Schema.
    */
   firstSchema: { readonly key: Key; readonly version: Version; readonly isOwn: (value: Value) => boolean } | undefined
   /** Opens the collection again, after the cell has changed. Later operations then get a new fence. */
@@ -60,7 +61,10 @@ class WriteFences implements Participant {
     this.fences = []
   }
 
-  /** Adds the cells of the fences to the read set. A store in memory is asked at once instead. */
+  /**
+   * Adds the cells of the fences to the read set. If the store is in memory, or the attempt has read such a cell
+   * already, the versions are compared at once instead.
+   */
   beforeCommit(attempt: Attempt, isWriting: boolean): void {
     if (!isWriting) return
     const { journal } = attempt
@@ -119,6 +123,7 @@ export const reopen = (tx: TxView, fence: WriteFence): never => tx.restart(schem
 export const readWithFence = <A>(tx: TxView, fence: WriteFence, read: (tx: TxView) => A): A => {
   const { key } = fence
   const attempt = asAttempt(tx)
+  // Adding the keys to `expected` makes the next fetch of this attempt bring them along.
   if (isAsync(attempt)) {
     const { fetched } = attempt.snapshot
     const wanted = fence.firstSchema === undefined ? [key] : [key, fence.firstSchema.key]

@@ -41,7 +41,7 @@ export abstract class Guard<R> {
   /** Adds this lock to the locks that each transaction of a fiber checks when it commits. */
   protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
 
-  /** The nodes that it holds, if it is a tree lock. */
+  /** For a lock on paths, the keys of the paths that it holds. Error messages name them. */
   protected get heldNodes(): ReadonlyArray<Key> | undefined {
     return undefined
   }

@@ -3,8 +3,9 @@
  * this object, which waits for the grant, extends or reduces the lock, and releases it. Numbers in brackets are steps
  * of the algorithm in docs/internals/LOCKS.md.
  *
- * The *record* of a request is its cleanup action in the session. A *node* is one of its paths, or an ancestor. An
- * upgrade first queues a second request for the stronger modes, its *reservation*, and then merges that into the lock.
+ * The *record* of a request is its cleanup action in the session. Its *nodes* are its paths and all their ancestors. It
+ * has a ticket at each node, in a *mode* such as shared or exclusive. An upgrade first queues a second request for the
+ * stronger modes, its *reservation*, and then merges that into the lock.
  */
 import * as Effect from "effect/Effect"
 import { asPatient } from "../../backend/Outages.ts"
@@ -92,7 +93,8 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   /** Releases the lock. [12] */
   protected deleteRecord(tx: TxView): void {
     const { recordKey, requested, stamp } = this
-    // Only an upgrade or a downgrade writes the record again. Until then it has the version of its stamp, and needs no read.
+    // Only an upgrade or a downgrade rewrites the record. Without these, it is as the request has written it, at the
+    // version in its stamp. So it is assumed instead of read.
     if (this.nodes === requested.nodes && !this.isLost)
       assume(tx, recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
     lockOps.release(tx, recordKey)
@@ -152,12 +154,13 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       )
       const cancel = Operation.make(store, `lock.${tree}.cancelUpgrade`, (tx) => {
         lockOps.releaseByNonce(tx, this.session.id, nonce)
-        // The failed upgrade may have taken effect, so it is taken back. But this cleanup may run late, after another
-        // upgrade has begun that relies on the stronger tickets. Then they must stay.
+        // The failed upgrade may have taken effect, so it is taken back by a downgrade. But this cleanup may run late,
+        // after another upgrade has begun that relies on the stronger tickets. Then they must stay.
         if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.recordKey, this.nodes)
       })
       return outsideLocks(
         Effect.onExit(asPatient(steps), (exit) => {
+          // A server takes nothing back for a client. The client does that itself.
           if (exit._tag === "Success" || client !== undefined) return Effect.void
           this.nodes = before
           return releaseInBackground(store, cancel, exit)

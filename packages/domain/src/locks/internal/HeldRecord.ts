@@ -43,8 +43,8 @@ type Failure = LockError | StoreError
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /**
- * Waits until a queued release is on the network. In one iteration of the event loop the engine passes its queued
- * commits to the store's client, which writes them in the next.
+ * Waits until a queued release is on the network. That takes two iterations of the event loop. In the first, the engine
+ * passes its queued commits to the store's driver. In the second, the driver writes them.
  */
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
   groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow
@@ -68,7 +68,10 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
     this.recordKey = recordPrefix + held.stamp
   }
 
-  /** Takes the fencing token of a grant. Returns false if the store began a new epoch before it, so the lock is lost. */
+  /**
+   * Sets the fencing token for a grant at `version`. Returns false if the store has begun a new epoch between the start
+   * of the session and the grant. The lock is lost then.
+   */
   recordGrant(version: Version): boolean {
     const token = this.session.tokenAt(version)
     this.token = token ?? this.token
@@ -80,8 +83,9 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   }
 
   /**
-   * Waits until the request is granted. `queue` is the prefix of its queue, in which `maxWaiters` may wait. A request that
-   * is known to be far back reads nothing before `untilNear` has ended.
+   * Waits until the request is granted. `queue` is the key prefix of its queue, in which at most `maxWaiters` may wait.
+   * A caller that knows the request to be far back in the queue passes `untilNear`. The request then reads nothing from
+   * the queue until that effect has ended.
    */
   protected waitInLine(
     queue: Key,
@@ -91,6 +95,8 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   ): Effect.Effect<void, Failure, Id> {
     const { label, store } = this
     return withinQuota({ label, prefix: queue, store, max: maxWaiters }, this, ({ admit, tryAdmit }) => {
+      // The first look waits only if the request can be counted towards `maxWaiters` without a commit. Otherwise it
+      // returns false, and `wait` first reserves room and then looks again.
       const look = this.look(read, tryAdmit)
       const wait = admit.pipe(Effect.andThen(untilNear ?? Effect.void), Effect.andThen(look), Effect.asVoid)
       return untilNear === undefined ? Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : wait)) : wait
@@ -98,11 +104,13 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   }
 
   /**
-   * Returns whether the request is granted. If `mayWait` agrees, first waits for that (`TicketsAhead.ts`). The fencing
-   * token follows from the version of the read that shows the grant, or of the commit that has removed the last obstacle.
+   * Returns whether the request is granted. If it is not, and `mayWait` returns true, this waits for the grant. It does
+   * so by striking off the tickets ahead as commits remove them (`TicketsAhead.ts`). The fencing token is computed from
+   * the version of the read that shows the grant, or of the commit that has removed the last obstacle.
    *
-   * A grant lasts as long as its session. So a grant from an outdated copy of the store, or from an old change, needs no check.
-   * Only a process that was paused beyond its lease asks the store, because another may hold the lock by now.
+   * A grant lasts as long as its session. So it needs no confirmation by the store, even if it was seen in an outdated
+   * cache, or in the report of an old commit. The exception is a process that was paused beyond its lease. It asks the
+   * store, because another process may hold the lock by now.
    */
   protected look(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
     let grantedAt: Version | undefined
@@ -152,9 +160,9 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   }
 
   /**
-   * Over a network, the caller does not wait for the response to the release, which could tell it nothing. It waits until
-   * the release is queued, so that its own later transactions see the lock as free. Then it lets the event loop send
-   * the release, because the caller may compute for a long time next.
+   * Over a network, the caller does not wait for the response to the release, because it could do nothing with it. It
+   * waits only until the release is queued, so that its own later transactions see the lock as free. Then it lets the
+   * event loop send the release, because the caller may compute for a long time next.
    */
   protected override get releaseAfterWork(): Effect.Effect<void, never, Id> {
     const { engine, store } = this
@@ -177,9 +185,11 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
 }
 
 /**
- * Returns the result of a request that does not wait, or `undefined` if its session has ended. A client of a server may
- * have sent the request twice. The first copy is then in the queue already, and the store is asked whether it is
- * granted.
+ * Turns the result of `enqueue` into a held lock, for a request that does not wait. `held` is `undefined` if the lock
+ * is taken. The whole result is `undefined` if the session has ended.
+ *
+ * A client of a server may have sent the request twice. The first copy is then in the queue already, and the store is
+ * asked whether that one is granted.
  */
 export const heldIfGranted = <Id, H extends HeldRecord<Id>>(
   queued: Queued | "taken" | undefined,

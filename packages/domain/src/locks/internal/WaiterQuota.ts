@@ -163,6 +163,7 @@ class WaiterQuota<Id> {
     return !this.session.isLost() && (this.isUnsure || this.size - this.count >= Cells.blockSize(this.queue.max))
   }
 
+  /** Reserves one more block in the store, if none is free. Fails with `Overloaded` if the limit allows no more. */
   private readonly grow: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     if (this.count < this.size) return Effect.void
     const { max, prefix, store, label } = this.queue
@@ -175,6 +176,7 @@ class WaiterQuota<Id> {
     })
   })
 
+  /** Calls `trim` after each `unusedMillis`, for as long as a block is unused. */
   private readonly trimming: Effect.Effect<void, never, Id> = Effect.suspend(() => {
     this.peak = this.count
     const trim = Effect.ignore(this.changePermit.withPermit(this.trim))
@@ -189,6 +191,7 @@ class WaiterQuota<Id> {
     )
   })
 
+  /** Gives back the part of the reservation that was not needed since the last check. */
   private readonly trim: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     const { max, prefix, store, label } = this.queue
     const kept = Cells.trimQuota(this.size, this.peak, max)

@@ -3,9 +3,10 @@
  * for. `HeldLock.ts` calls this when a caller that holds a lock must wait for another. These are steps 18 and 19 of
  * docs/internals/LOCKS.md.
  *
- * A waiting request has an edge to every request that blocks it. A granted request has an edge to every other request
- * for which its holder is waiting. These requests are found among the *records* of the same session: the cleanup action
- * that each request has.
+ * The search follows a graph of requests. A waiting request has an edge to every request that blocks it. A granted
+ * request has an edge to every other request that its holder has made and is waiting for. To find these, the search
+ * reads the *records* of the holder's session. Each request has such a record, which is its cleanup action, and which
+ * lists the locks that its caller holds.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -16,9 +17,9 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { latestBlocker, conflictingTicketRanges, type StoredRequest, requestsIn } from "./lockOps.ts"
 
 /**
- * Returns a cycle of waits that starts at this request, or `undefined`. The youngest request of a cycle is the request
- * that fails. So a cycle with a younger request than this one is not reported here. Reads the conflicting tickets of
- * each request that it reaches, and the records of its session.
+ * Returns a cycle of waits that starts at this request, or `undefined`. Only the youngest request of a cycle must fail.
+ * So a cycle that contains a younger request than this one is left for that request to find. For each request that the
+ * search reaches, it reads the conflicting tickets, and the records of that request's session.
  */
 export const cycleThrough = (tx: TxView, recordKey: Key, sid: string): ReadonlyArray<StoredRequest> | undefined => {
   const record = tx.get(recordKey)
@@ -47,7 +48,9 @@ class WaitGraph {
     this.known.set(start.recordKey, start)
   }
 
-  /** Leaves out requests younger than the start. They report their own cycles. */
+  /**
+   * Returns the edges from a request. Leaves out requests that are younger than the start, which find their own cycles.
+   */
   waitsFor(request: StoredRequest): ReadonlyArray<StoredRequest> {
     const ranges = this.unlistedRanges(request)
     this.tx.prefetch([], this.nested.has(request.sid) ? ranges : [...ranges, recordsOf(request.sid)])

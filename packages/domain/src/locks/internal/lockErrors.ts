@@ -15,7 +15,10 @@ import * as Lock from "../LockTree.ts"
 
 const pathOf = (node: Key): string => `/${KeyDecode.decode(node).join("/")}`
 
-/** The nodes that a request has named. It holds those above them only with an intention. */
+/**
+ * Returns the paths that a request has asked for. Its other nodes are their ancestors, which it holds only in an
+ * intention mode (`IS` or `IX`).
+ */
 export const namedNodes = (nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> =>
   nodes.filter(({ mode }) => mode >= S).map(({ node }) => node)
 

@@ -2,9 +2,9 @@
  * Requests, grants and releases locks on paths in a store. Each function is synchronous and is one step of a
  * transaction. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
  *
- * A request consists of a *record*, its cleanup action in the session, and of one ticket at each *node*: each of its
- * paths and their ancestors. All have the same stamp, the version of the commit that wrote them. An upgrade waits as a
- * second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
+ * A request consists of a *record*, which is its cleanup action in the session, and of one ticket at each *node*. The
+ * nodes are its paths and all their ancestors. Record and tickets have the same stamp, from the commit that wrote them.
+ * An upgrade waits as a second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -36,7 +36,7 @@ export interface StoredRequest {
   readonly cleanup: Unlock
 }
 
-/** The value of a ticket is its session, whose name is ASCII (`SessionNames`). */
+/** Makes the value of a ticket, which is the id of its session (`sid`). Such an id is ASCII (`SessionNames`). */
 const sidValue = (sid: string): Value => new Value(undefined, sidCodec, sid, 0)
 const sidCodec = {}
 const sidOfTicket = (value: Value): string =>
@@ -144,7 +144,10 @@ export const release = (tx: TxView, recordKey: Key): boolean => {
   return true
 }
 
-/** Removes a request whose stamp is unknown, because the response to its commit was lost or interrupted. */
+/**
+ * Removes a request whose stamp is unknown, because the response to its commit was lost or interrupted. It is found by
+ * its *nonce*, a unique name that the requester has put into the record.
+ */
 export const releaseByNonce = (tx: TxView, sid: string, nonce: string): void => {
   const start = Cells.recordPrefix(sid)
   for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {
@@ -220,8 +223,8 @@ const recordKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
   Cells.recordPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
 
 /**
- * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does, and the read set then has all
- * that the upgrade waits for. Returns "gone" if the request no longer exists.
+ * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
+ * all that blocks the upgrade, so a `retry` wakes when that changes. Returns "gone" if the request no longer exists.
  *
  * `before` is what the holder relies on so far. The store may have stronger tickets than that, from an earlier upgrade
  * that was given up and not yet taken back. These are removed.
@@ -251,8 +254,9 @@ export const applyUpgrade = (
 
 /**
  * Whether a request of another user may block an upgrade. This process can't read the record of such a request, only
- * its tickets. It is harmless only if its tickets prove that it still waits: they are later than `base`, and conflict
- * with what the upgrading request `held` already.
+ * its tickets, and so can't compute whether it is granted. So it counts as blocking, unless its tickets prove that it
+ * waits behind the lock that is being upgraded. They do if they are later than that lock's stamp `base`, and conflict
+ * with the nodes `held` that the lock has already.
  */
 const mayBeHeldByOthers = (
   tx: TxView,
@@ -272,6 +276,10 @@ const mayBeHeldByOthers = (
   return stampsAgainst(changed).some((stamp) => stamp < base || !waiting.has(stamp))
 }
 
+/**
+ * Whether another request blocks the upgrade of the lock with the stamp `base`. An earlier conflicting request always
+ * does, and a later one only if it is granted.
+ */
 const blocksUpgrade = (
   tx: TxView,
   base: Key,

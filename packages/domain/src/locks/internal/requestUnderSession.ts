@@ -49,7 +49,10 @@ export interface Appended {
   readonly isGranted: boolean
 }
 
-/** A request in its queue. If `isGranted`, `version` is that of the grant. Otherwise the caller must look. */
+/**
+ * A request in its queue. If `isGranted`, `version` is that of the grant. Otherwise the caller must read the queue to
+ * learn whether it is granted.
+ */
 export interface Queued {
   readonly stamp: Key
   readonly version: Version
@@ -57,8 +60,11 @@ export interface Queued {
 }
 
 /**
- * Runs the commit that queues a request. If an earlier copy of a client's request has done that, returns its position.
- * Results of `append` that are no objects are passed on. `reads` are the ranges that `append` will read.
+ * Runs the commit that queues a request, with `append` as its body. A client of a server may send its request twice. If
+ * an earlier copy has queued it already, this returns that copy's position instead.
+ *
+ * If `append` queues nothing, it returns a string or `undefined`, which is passed on. `reads` are the ranges that
+ * `append` will read.
  */
 export const enqueue = <Id, Other extends string | undefined>(
   store: StoreKey<Id>,
@@ -88,9 +94,11 @@ export const enqueue = <Id, Other extends string | undefined>(
 }
 
 /**
- * Makes the `append` of a request that waits if its lock is taken. With `looks`, `request` checks whether the lock is free,
- * so that its own commit grants it. Only the first attempt looks. A retry after a conflict just queues, so many simultaneous
- * requests can't starve each other.
+ * Makes the `append` for `enqueue`, for a request that waits if its lock is taken.
+ *
+ * If `looks` is true, `request` must check whether the lock is free, so that the same commit can grant it. That is only
+ * so in the first attempt. After a conflict the request just queues, without that read. So many simultaneous requests
+ * can't starve each other.
  */
 export const lookingOnce = (
   request: (tx: TxView, looks: boolean) => Appended | undefined,
@@ -109,8 +117,11 @@ export const lookingOnce = (
 }
 
 /**
- * Ends the wait for other holders at the deadline. A request that has queued without looking may be granted already. So the
- * read that tells is no wait, and gets the grace period of a call (`RequestDeadline.limitCalls`).
+ * Fails with `LockTimeout` if the request is still waiting for other holders at the deadline.
+ *
+ * A request that has queued without checking the lock may be granted already, and needs one read to find that out. So
+ * the deadline applies only once that read has shown that the request must wait. The read itself is limited like any
+ * other call of the store (`RequestDeadline.limitCalls`).
  */
 export const limitWait = <E, R>(
   { engine }: Requester,
@@ -136,9 +147,11 @@ export interface Waiting {
   /** The `restore` of the caller's `Effect.uninterruptibleMask`. */
   readonly restore: Restore
   /**
-   * - `bounded`: the caller has set a time limit, or does not wait. An outage fails the request until it is in its queue.
-   * - `session`: it outlives an outage, as long as its session does.
-   * - `always`: it then queues again, under a new session.
+   * What the request does in an outage of the store:
+   * - `bounded`: it fails, unless it is in its queue already. This is for a caller that has set a time limit, or does
+   *   not wait.
+   * - `session`: it goes on waiting, as long as its session lasts.
+   * - `always`: it goes on waiting. If its session ends, it queues again under a new session.
    */
   readonly patience: "bounded" | "session" | "always"
   readonly deadline?: RequestDeadline | undefined
@@ -179,7 +192,8 @@ export const requestUnderSession = <A, E, Id>(
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
     const requester: Requester = { engine, session, nonce, stamp: undefined, client }
-    // With a deadline, the steps have a fiber of their own. Only its exit names a commit whose outcome is unknown.
+    // With a deadline, `steps` run in a fiber of their own. `undo` must know of a commit whose outcome is unknown, and
+    // only the exit of that fiber tells. So that exit is kept here.
     let exitOfSteps: Exit.Exit<unknown, unknown> | undefined
     const undo = (exit: Exit.Exit<unknown, unknown>) =>
       releaseInBackground(
@@ -190,7 +204,9 @@ export const requestUnderSession = <A, E, Id>(
     // A request whose session is lost queues again under a new session. A server does not do that for a client, which
     // makes its next request itself.
     const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
-    // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
+    // Whether a failure only means that the request has lost its place in the queue, so that it should queue again.
+    // That includes a store that closes: the next request then fails with the right error. If a commit was in flight at
+    // that moment, the end of its session removes it.
     const hasLostPosition = (error: E | LockError) =>
       StoreError.is(error)
         ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
@@ -216,6 +232,7 @@ export const requestUnderSession = <A, E, Id>(
       onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {
         const failed = Effect.failCause(cause)
         const undone = client === undefined ? Effect.onExit(failed, undo) : failed
+        // Only a lost position leads to `queueAgain`. Any other failure is passed on.
         return undone.pipe(
           Effect.catchIf(hasLostPosition, () => Effect.void),
           Effect.flatMap(queueAgain)

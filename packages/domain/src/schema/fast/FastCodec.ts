@@ -31,7 +31,10 @@ const envelopeByte = 0x20
 /** For up to so many bytes, a loop copies faster than making a view. */
 const maxLoopBytes = 96
 
-/** For a value of up to so many parts with a size, writing its bytes again costs less than keeping them. */
+/**
+ * A small value is kept without its bytes, which are written again when a store needs them. That is cheaper only if the
+ * value has at most this many strings, structs and other parts that are stored with a size.
+ */
 const maxLateParts = 12
 
 let sharedWriter: Writer | undefined
@@ -58,7 +61,10 @@ export class FastCodec implements LateEncoder {
     this.cachedBy = part.handOut === undefined ? owner : this
   }
 
-  /** Validates and copies a value. The bytes of a small one are made when a store needs them. Returns `undefined` if it declines. */
+  /**
+   * Validates and copies a value. For a small value, the bytes are made only when a store needs them. Returns
+   * `undefined` if it declines.
+   */
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
       const cached = this.part.copy(input)
@@ -119,6 +125,7 @@ export class FastCodec implements LateEncoder {
     writer.byte(envelopeByte)
     this.part.write(writer, cached)
     writer.endSized(mark)
+    // If the buffer was too small, `at` says how large it must be, and the value is written again.
     return writer.at <= writer.bytes.length ? writer : this.write(cached, schemaNumber, new Writer(writer.at))
   }
 }

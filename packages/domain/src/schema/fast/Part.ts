@@ -27,15 +27,22 @@ export type Layout =
   | "union"
 
 /**
- * Where a part stands, because its bytes depend on that. A struct in an array is a row, and a struct in a union leaves
- * out its tags. An array in a field of a row shares its strings with the other rows.
+ * Where a part stands, because `SchemaBinary` writes it differently in each place:
+ * - `element`: in an array. A struct there is called a *row*.
+ * - `member`: in a union. A struct there leaves out its *tags*, the literal fields that name the member.
+ * - `rowField`: in a field of a row. Its strings are *shared* with the other rows: a repeated string is stored as a
+ *   reference to the earlier one, through a `RowTable`.
+ * - `alone`: anywhere else.
  */
 export type Position = "alone" | "element" | "member" | "rowField"
 
 /** Each function may throw, which declines the whole value. */
 export interface Part {
   readonly layout: Layout
-  /** `SchemaBinary` shares no literal strings between rows, and packs no literal numbers in an array. */
+  /**
+   * Whether the node is a literal. `SchemaBinary` does not share literal strings between rows, and does not use its
+   * compact form for an array of literal numbers.
+   */
   readonly isLiteral: boolean
   /** Validates a value of the caller, and returns its cached form. Reads each property once. */
   readonly copy: (input: unknown) => unknown
@@ -94,7 +101,8 @@ export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
   const { copy, handOut, validate } = part
   if (handOut === undefined)
     return { ...part, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
-  // A transformation in the part may change a value, as by rounding it. Effect checks the value before that.
+  // A transformation in the part may change a value, for example by rounding it. Effect checks the value before that,
+  // so the input is checked here, too.
   const isTransformed = SchemaAST.toType(ast) !== ast
   return {
     ...part,

@@ -11,10 +11,16 @@ const scratch = new DataView(new ArrayBuffer(8))
 /** For a string of up to so many bytes, `String.fromCharCode` is faster than `TextDecoder`. */
 const maxLoopBytes = 64
 
-/** The arguments of `String.fromCharCode`, by their number. One call makes a flat string, whereas `+=` makes pieces. */
+/**
+ * Reusable arrays for the arguments of `String.fromCharCode`, one for each length. A single call makes a flat string,
+ * whereas `+=` would make V8 keep it in pieces.
+ */
 const codesByLength: Array<Array<number> | undefined> = []
 
-/** A part may read beyond its end. `at` never goes back, so the part around it then declines (`readUpTo`). */
+/**
+ * A position in the bytes of a value. It does not stop a part from reading beyond that part's own end. But `at` never
+ * goes back, so `readUpTo` notices that afterwards, and declines.
+ */
 export class Reader {
   private readonly bytes: Uint8Array
   at: number
@@ -29,8 +35,8 @@ export class Reader {
   }
 
   /**
-   * Skips a tag or an id if it comes next, before `end`. Returns the bits of its first byte that `kindBits` selects, or
-   * -1 if other bytes come next.
+   * Skips the bytes `expected`, such as the id of a field, if they come next and end before `end`. The bits `kindBits`
+   * of the first byte may have any value, and are returned. Returns -1 if other bytes come next.
    */
   skipIfNext(expected: ReadonlyArray<number>, end: number, kindBits: number): number {
     const { at, bytes } = this
@@ -55,14 +61,17 @@ export class Reader {
     return toSigned(this.varint())
   }
 
-  /** The size of a number tells its form. */
+  /**
+   * Reads a number that ends at `end`. Its size tells its form: 8 bytes are a float, and fewer are an integer, perhaps
+   * followed by the scale of a decimal.
+   */
   number(end: number): number {
     if (end - this.at >= 8) return this.float64()
     const n = this.integer()
     return this.at === end ? n : n / this.divisor()
   }
 
-  /** Reads the scale of a decimal. */
+  /** Reads the scale of a decimal, and returns the power of ten by which its digits must be divided. */
   divisor(): number {
     const scale = this.byte()
     return scale > 0 && scale < powers.length ? powers[scale]! : decline()

@@ -41,7 +41,10 @@ export class Writer {
     this.byte(n)
   }
 
-  /** Declines an integer whose double is not exact. */
+  /**
+   * Writes a signed varint, which is twice the magnitude plus the sign. Declines an integer too large for that to be
+   * exact.
+   */
   integer(n: number): void {
     this.varint(Math.abs(n) < 2 ** 52 ? toUnsigned(n) : decline())
   }
@@ -84,6 +87,7 @@ export class Writer {
     }
     if (ascii === length) this.at += length
     else if (!text.isWellFormed()) decline()
+    // The string may not fit. Only `at` moves, so that the caller tries again with a larger buffer.
     else if (at + 3 * length > bytes.length) this.at += 3 * length
     else this.at += utf8.encodeInto(text, bytes.subarray(at)).written
   }
@@ -94,7 +98,10 @@ export class Writer {
     return this.at++
   }
 
-  /** Stores the size of what was written since `beginSized`, times `factor`. Moves those bytes if the size needs room. */
+  /**
+   * Stores the size of what was written since `beginSized`, times `factor`. If the size needs more than the one byte
+   * that was left for it, moves what was written to make room.
+   */
   endSized(mark: number, factor = 1): void {
     const size = this.at - mark - 1
     const code = size * factor

@@ -1,5 +1,5 @@
 /**
- * The fast codec for arrays, for arrays that are not empty, and for tuples of a fixed length. `Part.ts` defines its
+ * The fast codec for `Schema.Array`, `Schema.NonEmptyArray`, and tuples of a fixed length. `Part.ts` defines its terms.
  * terms.
  */
 import * as SchemaAST from "effect/SchemaAST"
@@ -54,7 +54,7 @@ export const arrayPart = (ast: SchemaAST.Arrays, position: Position, partOf: Par
   })
 }
 
-/** Takes a tenth of the time of `Array.from`. Unlike `push`, it leaves no unused room in a cached array. */
+/** Makes an array in a tenth of the time of `Array.from`. Unlike `push`, it leaves no unused room in a cached array. */
 const arrayOf = (length: number, itemAt: (i: number) => unknown): ReadonlyArray<unknown> => {
   const items = Array<unknown>(length)
   for (let i = 0; i < length; i++) items[i] = itemAt(i)
@@ -103,6 +103,7 @@ const sharedStrings = (part: Part): Elements => ({
 
 const isShortDecimal = (n: number): boolean => (Number.isInteger(n) ? Math.abs(n) <= maxMantissa : scaleOf(n) > 0)
 
+/** Writes a decimal as one varint. The lowest four bits are its scale, and the others its digits. */
 const writeDecimal = (writer: Writer, n: number): void => {
   const scale = Number.isInteger(n) ? 0 : scaleOf(n)
   writer.varint(toUnsigned(Math.round(n * powers[scale]!)) * 16 + scale)
@@ -113,7 +114,7 @@ const readDecimal = (reader: Reader): number => {
   return toSigned(Math.floor(code / 16)) / (powers[code % 16] ?? decline())
 }
 
-/** All numbers of an array have the shortest form that fits each of them. */
+/** An array of numbers begins with a byte that names one form for all of them: the shortest that fits each. */
 const packedNumbers = (part: Part): Elements => ({
   write: (writer, numbers: ReadonlyArray<number>) => {
     const { decimal, float64, varint } = NumbersMode

@@ -16,7 +16,9 @@ import { typeIdOf } from "../keyParts.ts"
 import { decline } from "./decline.ts"
 import { makePart, parseOptions, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
 
-/** Returns the layout that a declared type has without a transformation. Declines all types that this file lacks. */
+/**
+ * Returns the layout that a declared type has without a transformation. Declines all but dates, options and classes.
+ */
 export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" | "struct" => {
   const id = typeIdOf(ast)
   if (id === "effect/schema/Date" || id === "effect/schema/DateTimeUtc") return "date"
@@ -44,7 +46,10 @@ const validDate = (millis: number): Date => {
   return date.getTime() === millis ? date : decline()
 }
 
-/** The cached form of each kind of date is a `Date`, which a union can tell from a number. */
+/**
+ * Makes the part for `Date` or `DateTime.Utc`. The cached form of both is a `Date`, and not milliseconds, so that a
+ * union can tell it from a number.
+ */
 const datePart = (millisOf: (input: unknown) => number, make: (millis: number) => unknown): Part =>
   makePart("date", {
     copy: (input) => validDate(millisOf(input)),
@@ -77,7 +82,7 @@ const optionPart = (part: Part): Part =>
 export const transformedPart = (ast: SchemaAST.Declaration, position: Position, partOf: PartOf): Part => {
   const [{ to, transformation }, ...further] = ast.encoding!
   if (further.length > 0 || transformation._tag !== "Transformation") return decline()
-  // The parser of an option would run the transformations in it, too.
+  // `parse` below would also run the transformations inside an option, so an option that has any is declined.
   if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some((each) => SchemaAST.toType(each) !== each))
     decline()
   const part = partOf(to, position)

@@ -20,18 +20,24 @@ interface Field {
   readonly id: number
   /** What precedes its value: the id in a row, and otherwise `8 * id`, to which the `PayloadKind` is added. */
   readonly prefix: ReadonlyArray<number>
-  /** 0 for a required field, and a power of two for an optional one. The sum for the fields of a value is its mask. */
+  /**
+   * 0 for a required field, and a power of two of its own for an optional one. The sum of these bits for the fields
+   * that a value has is its *mask*.
+   */
   readonly bit: number
   readonly part: Part
 }
 
-/** A mask must be a safe integer. */
+/** Most optional fields of a struct. With more, a mask would not be a safe integer. */
 const maxOptionalFields = 52
 
-/** A row of more fields always lists their ids. */
+/**
+ * In an array, a struct with more fields than this always lists their ids, and never refers to an earlier row
+ * (`asRow`).
+ */
 const maxShortRowFields = 30
 
-/** Most sets of optional fields for which a struct keeps a template. */
+/** Most combinations of optional fields for which a struct keeps a template (`makerOf`). */
 const maxTemplates = 256
 
 /** Stands for an optional field that is not there. A field that is there may be `undefined`. */
@@ -42,7 +48,7 @@ const fieldOf = (struct: Struct, name: string): unknown => {
   return value !== undefined || name in struct ? value : absent
 }
 
-/** Returns the required fields that have a single literal. They name a member of a union. */
+/** Returns the *tags* of a struct: the required fields that have a single literal. They name a member of a union. */
 export const tagsOf = (ast: SchemaAST.AST): ReadonlyMap<PropertyKey, SchemaAST.LiteralValue> => {
   const encoded = SchemaAST.toEncoded(ast)
   const fields = encoded._tag === "Objects" ? encoded.propertySignatures : []
@@ -95,7 +101,8 @@ type Maker = (values: ReadonlyArray<unknown>) => Struct
 
 /**
  * V8 turns an object into a slow dictionary if it gets many fields one by one. An object made by `JSON.parse` has room
- * for exactly its fields, and so have its copies. So each set of optional fields has such a template.
+ * for exactly its fields, and so have its copies. So structs are made by copying such an object, a *template*. There is
+ * one for each combination of optional fields.
  */
 const makerOf = (fields: ReadonlyArray<Field>, isFrozen: boolean): Maker => {
   const optional = fields.filter(({ bit }) => bit !== 0)
@@ -127,14 +134,17 @@ const copyFields = (fields: ReadonlyArray<Field>, input: unknown): ReadonlyArray
   return fields.map((field) => {
     const value = fieldOf(input as Struct, field.name)
     if (value === absent) return absentIfOptional(field)
-    // Whether Effect accepts an inherited field depends on the rest of the Schema.
+    // Whether Effect accepts an inherited field depends on the rest of the Schema. So that case is declined.
     return mayInherit && !Object.hasOwn(input, field.name) ? decline() : field.part.copy(value)
   })
 }
 
 const inOrderOfIds = (fields: ReadonlyArray<Field>) => fields.toSorted((a, b) => a.id - b.id)
 
-/** Each field has a tag with its id and its `PayloadKind`. The fields in `omitted` are known, and are not stored. */
+/**
+ * Writes and reads a struct that is not a row of an array. Each field is preceded by a varint with its id and its
+ * `PayloadKind`. The fields in `omitted` are the tags of a union's member. Their values are known, and are not stored.
+ */
 const asTaggedFields = (
   fields: ReadonlyArray<Field>,
   make: Maker,
@@ -164,7 +174,9 @@ const asTaggedFields = (
   }
 }
 
-/** Returns the `PayloadKind`. */
+/**
+ * Writes the value of a field, and returns its `PayloadKind`. A boolean needs no bytes, because the kind says it all.
+ */
 const writePayload = (writer: Writer, part: Part, value: unknown): number => {
   if (part.layout === "boolean") return value === true ? PayloadKind.true : PayloadKind.false
   if (part.layout === "number") return writer.number(value as number)
@@ -197,7 +209,11 @@ const readNumber = (reader: Reader, kind: number): number => {
   return kind === PayloadKind.decimal ? reader.integer() / reader.divisor() : decline()
 }
 
-/** A row begins with 0 and lists the id before each field, or with the number of an earlier row that has the same fields. */
+/**
+ * Writes and reads a struct that is a row of an array. A row begins with 0, and then lists the id before each field. Or
+ * it begins with a number that refers to an earlier row with the same fields, and leaves out the ids. `table` remembers
+ * the masks of those earlier rows.
+ */
 const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | "read"> => {
   const stored = inOrderOfIds(fields)
   const optional = fields.filter(({ bit }) => bit !== 0)
@@ -217,6 +233,7 @@ const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | 
         else {
           const mark = writer.beginSized()
           part.write(writer, value, part.layout === "array" ? table!.ofField(index) : undefined)
+          // In a row, sizes are stored doubled, because an odd number refers to an earlier string.
           writer.endSized(mark, 2)
         }
       }

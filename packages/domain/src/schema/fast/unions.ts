@@ -2,8 +2,8 @@
  * The fast codec for unions. `Part.ts` defines its terms.
  *
  * Effect tries the members in order, and takes the first that accepts a value. This codec tries none: it picks the only
- * member that could accept the value, by the value's type and one tag. It declines a union in which these don't tell
- * the member.
+ * member that could accept the value. It does that by the value's type, and among structs by a *tag*: a required field
+ * with a single literal. It declines a union in which these don't tell the member.
  */
 import * as DateTime from "effect/DateTime"
 import { hash32 } from "effect/encoding/Fnv1a"
@@ -18,7 +18,7 @@ import { tagsOf } from "./structs.ts"
 type AST = SchemaAST.AST
 type Tags = ReadonlyMap<PropertyKey, SchemaAST.LiteralValue>
 
-/** The byte before a member without tags. */
+/** The *selector* of each layout: the byte that is stored before a member without tags. */
 const selectors: Readonly<Record<Layout, number | undefined>> = {
   boolean: 1,
   null: 2,
@@ -48,7 +48,10 @@ const selectorOf = (value: unknown): number | undefined => {
 
 interface Member {
   readonly part: Part
-  /** `selectorOf` its cached forms, and of the application's values. The two differ after a transformation. */
+  /**
+   * What `selectorOf` returns for the member's cached forms, and for the values that the application passes in. The two
+   * differ if the member has a transformation.
+   */
   readonly selector: number
   readonly inputSelector: number
   readonly tags: Tags
@@ -102,7 +105,7 @@ const isTaggedTuple = (ast: AST): boolean => {
   return encoded._tag === "Arrays" && encoded.elements.some(SchemaAST.isLiteral)
 }
 
-/** `SchemaBinary` makes one union of nested ones. */
+/** Returns the members of a union, including those of nested unions. `SchemaBinary` flattens them in the same way. */
 const nodesOf = (ast: SchemaAST.Union | SchemaAST.Enum): ReadonlyArray<AST> => {
   if (ast._tag === "Enum") return ast.enums.map(([, value]) => new SchemaAST.Literal(value))
   if (ast.encodingChecks !== undefined || ast.options?.mode === "oneOf") return decline()
@@ -129,7 +132,7 @@ const chooserOf = (members: ReadonlyArray<Member>, by: "selector" | "inputSelect
   for (const member of members) {
     const selector = member[by]
     if (selector !== selectors.struct && bySelector[selector] !== undefined) decline()
-    // A struct also accepts other objects, such as a date.
+    // A struct would also accept a date or an option, since these are objects. So the type does not tell the member.
     if (structs.length > 0 && (selector === selectors.date || selector === selectors.option)) decline()
     bySelector[selector] = member
   }

@@ -55,8 +55,9 @@ export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => 
 export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
 
 /**
- * Returns a Schema that no serialization can get wrong, for RPCs, whose serialization the user chooses. It encodes to JSON
- * also in a binary one. `SchemaBinary` of Effect 4.2.2 sends no types, so a side with another Schema would misread the bytes without an error.
+ * Returns a Schema for RPCs that is safe under any serialization, since the user chooses that. It encodes values to
+ * JSON even if the serialization is binary. `SchemaBinary` of Effect 4.2.2 sends no types, so a peer with another
+ * Schema would misread its bytes without an error.
  */
 export const unambiguous = <S extends Schema.Constraint>(
   schema: S
@@ -147,6 +148,8 @@ class Rewriter {
     // a member of their own, which gets a mark.
     const members = hasStrings ? given.flatMap(splitNumber) : given
     const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isDisguised(member))
+    // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a mark. A
+    // *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
     if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
     const names: Array<string> = []
@@ -181,7 +184,9 @@ const forText = new Rewriter("text")
 const forStorage = new Rewriter("storage")
 const forSql = new Rewriter("sql")
 
-/** Returns `undefined` for a date that is not encoded as a string. */
+/**
+ * Makes a date read a timestamp without a zone as UTC. Returns `undefined` for a date that is not encoded as a string.
+ */
 const dateInUtc = (ast: AST): AST | undefined => {
   const links = ast.encoding ?? Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast.encoding
   if (links?.at(-1)?.to._tag !== "String") return undefined
@@ -261,8 +266,8 @@ const membersOf = (union: SchemaAST.Union, seen: Set<AST>): ReadonlyArray<AST> =
     if (seen.has(ast)) return []
     seen.add(ast)
     if (ast._tag === "Union" && isBare(ast)) return membersOf(ast, seen)
-    // A member that has parts stays suspended, because a part may be this very union, and the rewrite would never end.
-    // Only a leaf is unwrapped.
+    // A recursive member (`Schema.suspend`) that has parts stays wrapped. One of its parts may be this very union, and
+    // the rewrite would never end. Only a member without parts is unwrapped.
     return [
       ast._tag === "Objects" || ast._tag === "Arrays" || ast.encoding !== undefined || hasParameters(ast) ? member : ast
     ]
@@ -298,7 +303,10 @@ const isDisguised = (ast: AST): boolean =>
   !["Union", "Suspend"].includes(ast._tag) &&
   formsOf(ast).every(({ type }) => type === "string" || type === "null")
 
-/** What the mark of a member says. It does not depend on the other members, unless two have the same name. */
+/**
+ * Returns the name in the mark of a member. It does not depend on the other members. If two have the same name,
+ * `Rewriter.union` numbers them.
+ */
 const nameOf = (ast: AST): string => {
   switch (ast._tag) {
     case "Declaration":
@@ -337,7 +345,9 @@ const withExactZone = <A extends AST>(ast: A): A =>
   idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
-/** Without the message, the error for any other string would ask for one of these four. */
+/**
+ * The JSON of a number. Without the `message`, the error for a wrong string would ask for one of the four special ones.
+ */
 const NumberJson = Schema.Union([Schema.Finite, SpecialNumber.annotate({ message: "Expected a number" })])
 const isJsonNumber = (n: number): boolean => Number.isFinite(n) && !Object.is(n, -0)
 const isOrdinary = Schema.makeFilter(isJsonNumber, { expected: "a finite number" })
