@@ -45,7 +45,9 @@ export type WithPermit = <A, E, R>(run: Effect.Effect<A, E, R>) => Effect.Effect
 
 const nameOf = (label: string | undefined): string => (label === undefined ? "A query" : `The query "${label}"`)
 
-/** Makes the body of a transaction fail with `InvalidInput` if it has written. Then the transaction drops the writes. */
+/**
+ * Makes the body of a transaction fail with `InvalidInput` if it has written. Then the transaction drops the writes.
+ */
 export const readOnly = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   label: string | undefined

@@ -114,8 +114,8 @@ export interface Claims<out P = Path> {
 
 export interface RequestOptions {
   /**
-   * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not answer
-   * adds up to `commitGraceMillis`.
+   * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not
+   * answer adds up to `commitGraceMillis`.
    */
   readonly timeout?: Duration.Input | undefined
   /** Name to show in `status` and in errors. Default: the fiber's number. */
@@ -167,8 +167,8 @@ export interface AnyLock<out R = never> {
   /**
    * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
    *
-   * If the holder has sent no heartbeat for a lease, it has probably died. The call then waits until that is certain: for
-   * at most one more lease, or the request's `timeout`.
+   * If the holder has sent no heartbeat for a lease, it has probably died. The call then waits until that is certain:
+   * for at most one more lease, or the request's `timeout`.
    *
    * - Conflicts: returns `None` instead of waiting for a living holder.
    * - Cost: as `withLock` for a free lock.
@@ -251,8 +251,8 @@ export const Holding = Context.Reference<ReadonlyArray<object>>("@weft/domain/Lo
 export type PathSchema<P> = Schema.Codec<P, string | ReadonlyArray<Part>>
 
 /**
- * Returns the parts of a path. `"/a/b"`, `"a/./b/"`, `"/a/c/../b"` and `["a", "b"]` are one path. Throws `KeyError` if a
- * string leaves the root, or if an array has the part `.` or `..`.
+ * Returns the parts of a path. `"/a/b"`, `"a/./b/"`, `"/a/c/../b"` and `["a", "b"]` are one path. Throws `KeyError` if
+ * a string leaves the root, or if an array has the part `.` or `..`.
  */
 const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
   const steps = typeof path === "string" ? pathSteps(path) : path

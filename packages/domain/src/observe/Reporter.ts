@@ -45,7 +45,9 @@ const reportsPerRollup = 8
 /** How long a store that closes waits for its last report, in milliseconds. */
 const closeMillis = 500
 
-/** A server refuses the reports of a user who may only read. The process tries again after this time, in milliseconds. */
+/**
+ * A server refuses the reports of a user who may only read. The process tries again after this time, in milliseconds.
+ */
 const deniedMillis = 600_000
 
 export class Reporter {

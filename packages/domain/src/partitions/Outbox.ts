@@ -8,8 +8,8 @@
  * 2. It removes these from the outbox, and then reads the next batch.
  * 3. One transaction in the target adds the jobs and replaces the receipt, unless the receipt has changed since step 1.
  *
- * So a receipt is replaced only after its jobs have left the outbox, and a relay that is late adds nothing. This needs no
- * lease and no clock, and keeps one receipt for each pair of partitions.
+ * So a receipt is replaced only after its jobs have left the outbox, and a relay that is late adds nothing. This needs
+ * no lease and no clock, and keeps one receipt for each pair of partitions.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -10,8 +10,9 @@
  * placeOrder(order).pipe(Effect.provide(Shards.get(order.customer)), Effect.provide(Shards.layer))
  * ```
  *
- * `Namespaces` gives each name a store of its own. Here many keys share one, so all stores are known, and workers and
- * reads can cover them. A transaction stays in one partition (`NamespaceMismatch`). `send` is the way into another.
+ * `Namespaces` gives each name a store of its own. Here many keys share one store, so the number of stores is fixed,
+ * and workers and reads can cover them all. A transaction stays in one partition (`NamespaceMismatch`). To cause work
+ * in another one, use `send`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -64,8 +65,9 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
 > {
   readonly count: number
   /**
-   * Opens all partitions. Fails with `InvalidInput` if a store has another count or index, belongs to another set, or is
-   * empty though the others are in use. After the first start, it succeeds while some partitions don't answer.
+   * Opens all partitions. Fails with `InvalidInput` if a store is marked with another count or index, belongs to
+   * another set of partitions, or is empty although the others are in use. The very first start needs all stores. Later
+   * ones succeed even while some partitions don't answer.
    *
    * - Cost: opens `count` stores.
    */
@@ -85,7 +87,8 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
   readonly at: (index: number) => Layer.Layer<Store, E | StoreError, Self>
   /**
    * Runs an effect in every partition at the same time, and returns the results by index. This is no snapshot: each
-   * partition is read at a moment of its own. If one fails, the others are interrupted, and what they have committed stays.
+   * partition is read at a moment of its own. If one fails, the others are interrupted, and what they have committed
+   * stays.
    *
    * - Cost: runs the effect `count` times.
    */
@@ -113,9 +116,9 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
     value: NoInfer<A>
   ) => Effect.Effect<void, StoreError, Self | Store | R2>
   /**
-   * Runs the jobs of a queue in all partitions, as `DJobs.worker` does in one. `concurrency` is one limit for all, and busy
-   * partitions are served round-robin. A handler has the store of its job's partition. The queue's own limits hold in
-   * each partition.
+   * Runs the jobs of a queue in all partitions, as `DJobs.worker` does in one. `concurrency` is one limit for all, and
+   * busy partitions are served round-robin. A handler has the store of its job's partition. The queue's own limits hold
+   * in each partition.
    *
    * - Cost: a worker in each partition.
    */
@@ -129,8 +132,9 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
 const maxCount = 1024
 
 /**
- * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`. This
- * will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no safe integer.
+ * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`.
+ * This will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no
+ * safe integer.
  */
 export const indexOf = (key: PartitionKey, count: number): number => {
   if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
@@ -139,7 +143,7 @@ export const indexOf = (key: PartitionKey, count: number): number => {
   throw invalidInput(message)
 }
 
-/** For functions that throw nothing but `StoreError`. */
+/** Runs a function that throws nothing but `StoreError`, and fails with that error. */
 const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error as StoreError })
 
 const indexesOf = (count: number) => Array.from({ length: count }, (_, index) => index)

@@ -7,7 +7,8 @@
  * and mutable parts. Objects passed in by the caller are never frozen or kept.
  *
  * Numbers, strings, booleans and bigints have short formats of their own. Everything else has the format of
- * `SchemaBinary`, which takes half the space and time of JSON. `fast/FastCodec.ts` writes and reads it for most Schemas.
+ * `SchemaBinary`, which takes half the space and time of JSON. `fast/FastCodec.ts` writes and reads it for most
+ * Schemas.
  */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
@@ -320,9 +321,9 @@ const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
 }
 
 const adviceFor = (message: string): string => {
-  // The errors of `SchemaBinary` have no codes, so they are recognized by their text.
+  // `SchemaBinary` has no code for its errors, so this one is recognized by its text.
   if (message.includes("has no toCodec")) return ". Give each class of your own a codec, as `Schema.Class` does"
-  // The error about unions is recognized by its text, too.
+  // `SchemaBinary` has no code for its error about unions either.
   if (!message.includes("union members")) return ""
   return (
     ". A union can store only one member of each kind without a tag. " +

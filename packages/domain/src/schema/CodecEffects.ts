@@ -1,7 +1,7 @@
 /**
- * Runs the codecs of a collection as effects, for Schemas that need services or may suspend. An operation of a collection
- * is a synchronous function, so it can't wait for them. It stops, the codec runs, and the operation runs again with the
- * result. All of this happens in one transaction.
+ * Runs the codecs of a collection as effects, for Schemas that need services or may suspend. An operation of a
+ * collection is a synchronous function, so it can't wait for them. It stops, the codec runs, and the operation runs
+ * again with the result. All of this happens in one transaction.
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
@@ -35,9 +35,9 @@ class KeptResults {
     return known
   }
 
-  /** The results of `remember`. */
+  /** The results of `CodecEffects.remember`, by their ids. */
   readonly remembered = new Map<string, unknown>()
-  /** What the user's function was given, and what it returned. */
+  /** The last call of `CodecEffects.callOnce`: what the user's function was given, and what it returned. */
   called: { readonly given: unknown; readonly result: unknown } | undefined = undefined
   /**
    * Whether a run has stopped to fetch data since the user's function was called. The snapshot may have moved then, so
@@ -100,8 +100,8 @@ export class CodecEffects {
   }
 
   /**
-   * Encodes a value with `codec`. If the codec needs an effect, stops the operation, and has the result at its next
-   * run.
+   * Encodes a value with `codec`. If the codec needs an effect, this stops the operation by throwing `PendingCodec`.
+   * When the operation runs again, the same call finds the result.
    */
   encode(codec: Codec<any>, input: unknown, schemaNumber: number, key: Key): Value {
     const encoded = this.kept?.of(codec).encoded
@@ -116,8 +116,7 @@ export class CodecEffects {
   }
 
   /**
-   * Decodes a value by calling `decodeNow`. If the codec needs an effect, stops the operation, and has the result at
-   * its next run.
+   * Decodes a value by calling `decodeNow`. If the codec needs an effect, this stops the operation, as `encode` does.
    */
   decode(codec: Codec<any>, value: Value, key: Key, decodeNow: () => unknown): unknown {
     const decoded = this.kept?.of(codec).decoded
@@ -135,7 +134,10 @@ export class CodecEffects {
     }
   }
 
-  /** Decodes or encodes many values. Up to 8 codecs run at the same time. */
+  /**
+   * Decodes or encodes many values. If their codecs need effects, the operation stops only once for all of them, and up
+   * to 8 of these effects run at the same time.
+   */
   convertAll<B, C>(items: ReadonlyArray<B>, convert: (item: B) => C): ReadonlyArray<C> {
     const pending: Array<Effect.Effect<unknown, StoreError, unknown>> = []
     const out = items.map((item) => {
@@ -160,9 +162,9 @@ export class CodecEffects {
   }
 
   /**
-   * Calls the user's function once, however often the operation runs. A second call would return a new object, for
-   * which the codec would have to run again, without end. The function is called again only if its argument `given` has
-   * changed.
+   * Calls the user's function once, however often the operation runs. The result of a codec is looked up by the
+   * identity of its input. A second call would return a new object, for which the codec would have to run again, and so
+   * on without end. The function is called again only if its argument `given` has changed.
    */
   callOnce<B, C>(f: (given: B) => C, given: B): C {
     const kept = this.kept

@@ -282,7 +282,9 @@ export class CollectionValues<A> {
     return decoded
   }
 
-  /** Like `decode`, for a value that the caller does not update. A later write of the key may replace all its fields. */
+  /**
+   * Like `decode`, for a value that the caller does not update. A later write of the key may replace all its fields.
+   */
   decodeUntracked(tx: TxView, value: Value, key: Key): A {
     const codec = this.codec
     if (codec === undefined || value.codec === codec) return value.decoded as A
@@ -345,8 +347,8 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Decodes a field that has a cell and a codec of its own. `codec` is `undefined` for a field that only a newer version
-   * of the application knows. Then this throws `StoreError` (`Undecodable`).
+   * Decodes a field that has a cell and a codec of its own. `codec` is `undefined` for a field that only a newer
+   * version of the application knows. Then this throws `StoreError` (`Undecodable`).
    */
   decodeKnownField(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined): any {
     if (codec !== undefined) return this.decode(tx, value, key, codec)
@@ -377,7 +379,9 @@ export class CollectionValues<A> {
     )
   }
 
-  /** Converts a decoded value. Throws `StoreError` (`Undecodable`) if the migration throws, or its result does not fit. */
+  /**
+   * Converts a decoded value. Throws `StoreError` (`Undecodable`) if the migration throws, or its result does not fit.
+   */
   runMigration({ up }: PreparedMigration, old: unknown, key: Key): A {
     let migrated: unknown
     try {
@@ -394,7 +398,7 @@ export class CollectionValues<A> {
     return (this.effects === undefined ? read() : this.effects.decode(codec, value, key, read)) as A
   }
 
-  // Codecs that run as effects. The operation stops for such a codec, and then runs again (`CodecEffects.ts`). ---------
+  // Codecs that run as effects. The operation stops for such a codec, and then runs again (`CodecEffects.ts`). -------
 
   /** Decodes or encodes many values. The operation stops once for all their codecs, not once for each. */
   convertAll<B, C>(items: ReadonlyArray<B>, convert: (item: B) => C): ReadonlyArray<C> {
@@ -407,8 +411,8 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Returns the same object for `id` each time the operation runs. The result of a codec is found by the identity of its
-   * input. With a new object in each run, the operation would stop for the codec for ever.
+   * Returns the same object for `id` each time the operation runs. The result of a codec is found by the identity of
+   * its input. With a new object in each run, the operation would stop for the codec for ever.
    */
   remember<B>(id: string, make: () => B): B {
     return this.effects === undefined ? make() : this.effects.remember(id, make)
@@ -419,7 +423,9 @@ export class CollectionValues<A> {
   }
 }
 
-/** Whether a newer version of the application has written the values, so that this process may see only parts of them. */
+/**
+ * Whether a newer version of the application has written the values, so that this process may see only parts of them.
+ */
 const mayHideParts = (reading: Reading | undefined): boolean =>
   reading !== undefined && (reading.how === "newer" || (reading.how === "migrate" && reading.isNewer))
 

@@ -113,8 +113,8 @@ export class KeyOf<K> {
   }
 
   /**
-   * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid key
-   * may pass. Throws `StoreError` (`InvalidInput`).
+   * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid
+   * key may pass. Throws `StoreError` (`InvalidInput`).
    */
   partsOf(keys: ReadonlyArray<K>): ReadonlyArray<unknown> {
     // The quick encoder exists only for Schemas without a transformation, whose keys are their own parts.
@@ -202,8 +202,8 @@ export class KeyOf<K> {
 }
 
 /**
- * Encodes a stamp that comes from a caller, who may have read it from JSON. Throws `StoreError` (`InvalidInput`). `label`
- * names the collection.
+ * Encodes a stamp that comes from a caller, who may have read it from JSON. Throws `StoreError` (`InvalidInput`).
+ * `label` names the collection.
  */
 export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
   try {
@@ -214,8 +214,8 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
 }
 
 /**
- * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin like this,
- * or if the Schema transforms whole keys, so that stored keys may begin differently.
+ * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin
+ * like this, or if the Schema transforms whole keys, so that stored keys may begin differently.
  */
 const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown) => string | ReadonlyArray<Part>) => {
   const strings = membersOf(ast).filter(isString)

@@ -11,8 +11,8 @@ type FirstParts<K extends ReadonlyArray<unknown>> = K extends readonly [infer Fi
   : Readonly<K>
 
 /**
- * The beginning of a key: a string for strings, the first parts for tuples. A key of your own type has the first parts of
- * the tuple that it encodes to. Other keys have none.
+ * The beginning of a key: a string for strings, the first parts for tuples. A key of your own type has the first parts
+ * of the tuple that it encodes to. Other keys have none.
  */
 export type Prefix<K> = unknown extends K
   ? string | ReadonlyArray<unknown>

@@ -66,8 +66,8 @@ export const migration = <S extends Schema.Constraint, B>(
  * changes no index. To undo a finished migration, pass the collection to `Migrations.migrate`.
  *
  * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
- * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the transaction
- * has not read replaces the value, as always.
+ * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the
+ * transaction has not read replaces the value, as always.
  *
  * For a `DStruct`, use `DStruct.migrationBack`.
  */

@@ -399,7 +399,10 @@ export class Registration {
     return labelOf(this)
   }
 
-  /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
+  /**
+   * Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the
+   * collection.
+   */
   private rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
     // `since` is the revision from which on this process uses the collection. A fence that was set after that always
     // stops it. An older fence stops it unless that fence was lifted, or this process is a later release that merely

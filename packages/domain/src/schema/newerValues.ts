@@ -1,7 +1,8 @@
 /**
- * Lets an application read values that a newer release has written. The application may see only a part of such a value:
- * it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has seen would
- * silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or refuses the write.
+ * Lets an application read values that a newer release has written. The application may see only a part of such a
+ * value: it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has
+ * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or
+ * refuses the write.
  */
 import { sharedByCopies } from "../backend/copies.ts"
 import { undecodable } from "../backend/errors.ts"

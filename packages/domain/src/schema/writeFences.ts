@@ -40,9 +40,9 @@ export interface WriteFence {
 }
 
 /**
- * Set while a process finishes what it has begun, for example when it acknowledges or requeues an item (`eventually.ts`).
- * If `migrate` has fenced the process off meanwhile, a refusal would lose the item, or keep it leased. So such a write
- * passes, as long as it stores no value under the old Schema.
+ * Set while a process finishes what it has begun, for example when it acknowledges or requeues an item
+ * (`eventually.ts`). If `migrate` has fenced the process off meanwhile, a refusal would lose the item, or keep it
+ * leased. So such a write passes, as long as it stores no value under the old Schema.
  */
 export const IsReleasing = Context.Reference<boolean>("@weft/domain/IsReleasing", { defaultValue: () => false })
 

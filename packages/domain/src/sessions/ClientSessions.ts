@@ -1,6 +1,7 @@
 /**
- * Sessions that servers hold for their clients. Such a session is an ordinary one in the store, but the client causes its
- * heartbeats, by calls to any server of the store. So it lives as long as the client, and outlives every server.
+ * Sessions that servers hold for their clients. Such a session is an ordinary one in the store. But the client decides
+ * when a heartbeat is written, by calling any server of the store. So the session lives as long as the client does,
+ * even if the server that opened it dies.
  *
  * All that matters of the session is in the store, so another server can take over at any time. A server only caches
  * the session until it ends.
@@ -106,6 +107,7 @@ const write = Effect.fnUntraced(function* <Id>(
   const clock = yield* Clock.Clock
   const { value: earlier, version } = yield* versioned(store, "session.open", (tx) => {
     if (sessionOps.exists(tx, id)) return tx.versionOf(Cells.existsKey(id))
+    // The result is not needed here. The call stores the origin of the fencing tokens, which `read` needs later.
     sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
     refuseDuringRestore(tx)
     sessionOps.open(tx, id, leaseMillis, undefined, shape.engine.nowMillis(clock))
@@ -152,8 +154,8 @@ export const close = <Id>(store: StoreKey<Id>, id: string, isStopped = false): E
   )
 
 /**
- * Returns the context in which `Sessions.current` is a client's session. If that has ended, `Sessions.current` fails with
- * `Denied`, whose code is `SessionEnded`.
+ * Returns the context in which `Sessions.current` is a client's session. If that has ended, `Sessions.current` fails
+ * with `Denied`, whose code is `SessionEnded`.
  */
 export const contextOf = (store: StoreKey<any>, id: string): Context.Context<never> =>
   Context.make(OfClient, { store, session: attach(store, id) })
@@ -172,6 +174,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session
         )
   )
 
+/** Returns this server's object for a client's session. Loads it from the store at its first use. */
 const attach = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(store, (shape: StoreShape) => {
     const { opening, sessions } = knownOf(shape.engine)
@@ -201,8 +204,8 @@ interface Stored extends Opened {
 }
 
 /**
- * Reads a client's session, and the origin of its fencing tokens. The current origin is the right one, because it does
- * not change within an epoch while any session is open.
+ * Reads a client's session, and the *origin* from which its fencing tokens are counted (`TokenRules.ts`). The origin
+ * that the store has now is the right one, because it does not change within an epoch while any session is open.
  */
 const read = (tx: TxView, id: string): Stored | undefined => {
   const key = Cells.existsKey(id)
@@ -212,6 +215,10 @@ const read = (tx: TxView, id: string): Stored | undefined => {
   return { version: tx.versionOf(key), leaseMillis: Cells.leaseOf(exists) ?? 1, origin: TokenRules.originOf(origin) }
 }
 
+/**
+ * Waits until a session is removed or lost, or the store begins a new epoch. Then ends it here, and drops it from the
+ * cache.
+ */
 const forgetAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedSession) => {
   const removal = Operation.make(store, "session.watch", (tx) => {
     if (sessionOps.exists(tx, session.id)) throw retry
@@ -238,7 +245,7 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly firstToken: number
   /** Always 0. The client sends the heartbeats, so a blocked event loop of this server says nothing about the lease. */
   readonly longestBlock = Effect.succeed(0)
-  /** The client watches its lease itself, and uses no grant after it. */
+  /** Always false. The client watches its lease itself, and uses no lock after that has run out. */
   readonly mayHaveExpired = (): boolean => false
   readonly #engine: Engine
   readonly #origin: TokenRules.TokenOrigin

@@ -1,10 +1,10 @@
 /**
- * Times the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it imports
- * nothing of the engine.
+ * Times the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it
+ * imports nothing of the engine.
  *
- * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat waited for the one before, two
- * of them would have to fit into a lease. So one is sent every quarter of a lease, whatever has become of the others.
- * Each may then take almost three quarters of a lease.
+ * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat were sent only after the
+ * response to the one before, two round trips would have to fit into a lease. So one is sent every quarter of a lease,
+ * without waiting for the others. Each may then take almost three quarters of a lease.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -17,8 +17,9 @@ interface Options {
   /** Monotonic time from which the lease counts, in milliseconds. */
   readonly sinceMillis: number
   /**
-   * After this process was paused, the lease may be over although no other process has removed the session. If this is
-   * set, one more heartbeat gets a quarter of a lease to find that out.
+   * After this process was paused, its lease may be over, although no other process has removed the session. If this is
+   * set, the session is not given up at once. One more heartbeat is sent, and has a quarter of a lease to be
+   * acknowledged.
    */
   readonly asksAfterPause: boolean
 }
@@ -46,7 +47,10 @@ export class Renewals implements Heartbeats {
 
   readonly isDue = (): boolean => this.now() - this.acknowledgedMillis >= this.periodMillis
 
-  /** Whether no heartbeat was acknowledged for a lease. After a pause, that is so before `run` has noticed it. */
+  /**
+   * Whether no heartbeat was acknowledged for a lease. After a pause of the process, this is true even before `run` has
+   * noticed it.
+   */
   isOverdue(): boolean {
     return this.now() - this.acknowledgedMillis >= this.options.leaseMillis
   }

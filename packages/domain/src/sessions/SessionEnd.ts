@@ -34,13 +34,16 @@ export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain
   defaultValue: () => undefined
 })
 
-/** With a shorter lease, one lost packet would count as silence: TCP sends it again only after 200 ms. */
+/**
+ * The lowest result of `currentLeaseMillis`. With less, one lost packet would look like a silent store, because TCP
+ * sends it again only after 200 ms.
+ */
 const minLeaseMillis = 2_000
 
 /**
- * The lease from which a new connection derives how soon it must notice a silent store, in milliseconds. A lease below
- * the default makes these checks faster. A longer lease does not slow them, because calls should not wait longer for
- * that.
+ * The lease in milliseconds, for a new connection, which computes from it how soon it must notice a silent store. A
+ * lease below the default makes the connection notice that sooner. A longer lease counts as the default, because calls
+ * should not hang longer on a dead connection.
  */
 export const currentLeaseMillis: Effect.Effect<number> = /* @__PURE__ */ Effect.map(Lease, (lease) => {
   const { leaseMillis } = timeoutsOf()

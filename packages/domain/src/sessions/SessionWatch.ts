@@ -1,10 +1,12 @@
 /**
- * Finds the sessions of dead processes, and ends them. A process has one watch for each store. It runs while the process
- * has a session, or may need what another session holds. Behind a server, a user's process sees only the sessions of that
- * user, and the server sees all.
+ * Finds the sessions of dead processes, and ends them. A process has one watch for each store. It runs while the
+ * process has a session, or may need what another session holds. Behind a server, a user's process sees only the
+ * sessions of that user, and the server sees all.
  *
- * A lasting process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). A short one reads them when
- * it closes, or finds a lock taken, and then waits only for suspects (`suspects.ts`).
+ * A long-running process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). Each such read is a
+ * *round*. A short-lived process may end before its first round. So a process also reads them when it closes its store,
+ * or finds a lock taken. It then waits only for the sessions that are suspect, to see whether they are dead
+ * (`suspects.ts`).
  *
  * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
@@ -46,14 +48,18 @@ const roundsPerSearch = 16
 const maxSuspects = 64
 
 /**
- * How long a store that closes watches a suspect. Where processes are frequent, each gives a second. If a session has
- * been silent for minutes, they are rare, so each gives more.
+ * How long a process that closes its store watches a suspect. The times for which processes have watched it add up,
+ * until they make a lease. If processes run often, a second from each is enough. If the session has been silent for
+ * minutes, processes seem to run rarely, so each one watches longer.
  */
 const watchMillisAtClose = ({ silentMillis }: Suspect): number =>
   Math.min(Math.max(checkMillis, Math.floor(silentMillis / 30)), defaultLeaseMillis)
 
 interface Seen extends Suspect {
-  /** This process knows that the heartbeat has changed after this time of its monotonic clock. */
+  /**
+   * A time of this process's monotonic clock, after which it has seen the heartbeat change. `-Infinity` if it never
+   * has.
+   */
   readonly aliveMillis: number
 }
 
@@ -72,9 +78,11 @@ class SessionWatch {
   private readonly store: StoreKey<any>
   /** The sessions of this process. */
   private readonly own = new Set<string>()
-  /** Whether the process may need what other sessions hold. It ends when the store has no session. */
+  /**
+   * Whether the process may need what other sessions hold. A round resets this when it finds no session in the store.
+   */
   private isNeeded = false
-  /** Identifies the fiber that runs the rounds. */
+  /** Set while a fiber runs the rounds. That fiber stops when this is replaced by another object. */
   private running: { readonly leaseMillis: number } | undefined
   private last: Look | undefined
   private hasSearched = false
@@ -114,7 +122,8 @@ class SessionWatch {
       const { suspects } = this.recentLook(clock) ?? (yield* this.look())
       const holding = suspects.filter(({ sid }) => holders.includes(sid))
       if (holding.length === 0) return false
-      // A request sees only some of the holders. The others may be dead, too, and it should wait only once.
+      // The request knows only some of the holders, and the others may be dead, too. So all suspects are watched
+      // together, and the request has to wait only once.
       const longestMillis = Math.max(...holding.map(({ leaseMillis }) => leaseMillis))
       yield* this.watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
       // Another process may have ended a holder, and not released its locks yet.
@@ -130,7 +139,10 @@ class SessionWatch {
     return Effect.provideService(work, this.store, shape) as Effect.Effect<void>
   }
 
-  /** The shortest lease sets the pace of the rounds. */
+  /**
+   * Starts the rounds. If they run already for a longer lease, they are replaced, because the shortest lease sets the
+   * pace.
+   */
   private start(leaseMillis: number, clock: Clock.Clock): void {
     if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
     this.running = { leaseMillis }
@@ -146,7 +158,8 @@ class SessionWatch {
       for (let round = 0; isWanted(); round++) {
         yield* Effect.sleep(run.leaseMillis / 4)
         if (!isWanted() || this.engine.isClosing) break
-        // A caller may need the watch anew during the read, for a session that the read does not see.
+        // `isNeeded` is cleared before the read, and set again if the read finds a session. If a caller sets it during
+        // the read, it stays set, because that caller may mean a session that the read has not seen yet.
         const wasNeeded = this.isNeeded
         this.isNeeded = false
         const look = yield* Effect.orElseSucceed(this.look(), () => undefined)
@@ -181,7 +194,8 @@ class SessionWatch {
       const engine = this.engine
       const clock = yield* Clock.Clock
       const wanted = [heartbeats, exists].map((prefix) => Cells.rangeOf(prefix, engine.user))
-      // The first read of a short process often finds a store without sessions. It then needs no second one.
+      // Unless the last read has found sessions, this read also looks for leftovers. A short-lived process often finds
+      // no session, and then needs no second read.
       const leftovers = (this.last?.sessions.size ?? 0) === 0 ? this.leftoverRanges([], engine.nowMillis(clock)) : []
       const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: [...wanted, ...leftovers] })
       const mayHaveLeftovers = leftovers.length === 0 || ranges.slice(wanted.length).some(({ length }) => length > 0)
@@ -197,7 +211,9 @@ class SessionWatch {
         // A heartbeat lies in the future if the clock has gone back since.
         return { sid, heartbeat: count, leaseMillis, aliveMillis, silentMillis: Math.abs(now - sentMillis) }
       })
-      // If the store has no clock, a living process with a wrong one always looks silent. But its heartbeat changes.
+      // If the store has no clock of its own, heartbeats have the time of their process. A living process with a wrong
+      // clock then always looks silent. So a session is no suspect if this process has seen its heartbeat change within
+      // a lease.
       const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
         Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.own.has(sid)
       const sessions = new Map(all.map((each) => [each.sid, each]))
@@ -205,7 +221,10 @@ class SessionWatch {
     })
   }
 
-  /** The cleanup actions between those of some sessions, and the reminders that are due. */
+  /**
+   * Returns the ranges in which leftovers would be: the cleanup actions that belong to none of the sessions `sids`, and
+   * the reminders that are due.
+   */
   private leftoverRanges(sids: ReadonlyArray<string>, nowMillis: number): ReadonlyArray<Range> {
     const { user } = this.engine
     const reminders = user === undefined ? [ReminderCells.dueAt(nowMillis, 1)] : []
@@ -213,8 +232,8 @@ class SessionWatch {
   }
 
   /**
-   * Looks for what other processes have left undone, in one read. One may have died after it removed a session, and
-   * before it ran the cleanup. Or it has not lived until the time of its reminder.
+   * Looks for what other processes have left undone, in one read, and does that work. A process may have died after it
+   * removed a session, and before it ran the cleanup. Or it has set a reminder, and ended before that was due.
    */
   private searchLeftovers(
     { mayHaveLeftovers, sessions }: Look,
@@ -243,7 +262,10 @@ class SessionWatch {
     return Effect.forEach(suspects.slice(0, maxSuspects), watch, { concurrency: "unbounded", discard: true })
   }
 
-  /** Costs nothing if the rounds have run, and have seen no suspect. */
+  /**
+   * Runs when the store closes: searches for leftovers, and watches the suspects for a short time. Costs nothing if the
+   * rounds have run, and have seen no suspect.
+   */
   private atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
       const { grace } = this.engine
@@ -286,6 +308,9 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
   return watch
 }
 
-/** Call it in a take that does not wait, because dead processes may hold the items. Adds nothing to the transaction. */
+/**
+ * Starts the watch. Call this in a take that does not wait, because dead processes may hold the items that it misses.
+ * It adds nothing to the transaction.
+ */
 export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
   watchOf(engineIn(tx), store).whileAnyExists()

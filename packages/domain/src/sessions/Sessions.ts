@@ -108,8 +108,8 @@ class OpenSession extends SessionEnd implements Session {
   #slots = 0
 
   /**
-   * Whether its owner has ended the session while it still had its lease. If not, a handler may have blocked the
-   * process, and so the work under the session may be to blame.
+   * Whether the owner has closed the session while it still had its lease. The work that this interrupts is then not to
+   * blame, and does not count as a crash. If the lease was lost first, a handler may have blocked the process.
    */
   isStopped = false
 
@@ -166,7 +166,7 @@ const openSession = <Id>(
       refuseDuringRestore(tx)
       const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       sessionOps.open(tx, id, leaseMillis, name, engine.nowMillis(clock))
-      // The reads are done, so the lease need not pay for their round trips.
+      // The lease counts from here, after the reads, so that their round trips don't use up a part of it.
       sinceMillis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
       return origin
     })
@@ -179,7 +179,7 @@ const openSession = <Id>(
       const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
       return engine.grace.waitUnlessDown(closing)
     })
-    // Once the session has ended, nothing waits for the outcome of its last heartbeat.
+    // With `HolderSessions`, a heartbeat stops waiting for the outcome of its commit once the session has ended.
     const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
     yield* Effect.forkScoped(inBackground(heartbeats))
     yield* Effect.addFinalizer(() => Effect.sync(() => session.stop()))
@@ -249,7 +249,7 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
 
 interface SharedSession {
   session: Session | undefined
-  /** Closes the newest session. It runs when that session is lost and the next session has opened. */
+  /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<Session, StoreError> | undefined
 }
@@ -307,7 +307,8 @@ const openShared = <Id>(
     Effect.provideService(Fences, []),
     Effect.provideService(HolderSessions, []),
     Effect.provideService(IsPatient, false),
-    // A session that may have been opened holds nothing, and expires. The caller's own work has not begun.
+    // After `CommitUnknown` the session may exist, but it holds nothing, and will expire. The caller's own work has not
+    // begun, so it gets `Unavailable` instead.
     Effect.mapError((cause) =>
       cause.mayHaveTakenEffect
         ? unavailable("The store did not confirm a new session. Nothing was taken. Try again.", { cause })

@@ -4,12 +4,13 @@
  *
  * Many handlers can become runnable in one iteration of the event loop: a take brings 16 jobs, their timers are due
  * together, or one response answers them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
- * So the handlers of one iteration share a *time slice*. Once that is long, handlers that want to start or to go on wait
- * for a later slice. If a heartbeat is due then, they also wait for its response. A handler is never stopped between two
- * of its waits, so an endless loop still costs the lease.
+ * So the handlers of one iteration share a *time slice*. Once that has lasted for `longSliceMillis`, it is *long*, and
+ * handlers that want to start or to go on wait for a later slice. If a heartbeat is due then, they also wait for its
+ * response. A handler can only be stopped where it waits anyway, so an endless loop still loses the lease.
  *
  * A fiber that waits for a slice can be interrupted, as at any other yield. Otherwise the loser of a race would go on,
- * and take an item that nobody gets. So a wait that is resumed with an item must give it back in its finalizer.
+ * and take an item that nobody gets. This has a consequence for code that resumes a fiber with an item. The fiber may
+ * be interrupted before it sees the item, so the finalizer of that wait must give the item back.
  *
  * All sessions of a process share its event loop. So there is one `TimeSlices` for all stores, queues and locks.
  */
@@ -55,6 +56,7 @@ export class TimeSlices {
   private slice: { readonly beganMillis: number } | undefined
   /** Set while the handlers wait for a heartbeat. Cancels the time limit of that wait. */
   private endHold: (() => void) | undefined
+  /** Whether the next slice begins by starting a handler, instead of resuming one (see `release`). */
   private isStartNext = false
 
   constructor(loop: EventLoop) {
@@ -74,7 +76,8 @@ export class TimeSlices {
   noteHeartbeat(): void {
     if (this.endHold === undefined || this.isHeartbeatDue()) return
     this.endHold()
-    // The caller is the fiber of a heartbeat, which must not run the handlers.
+    // The handlers can go on now. But the caller is the fiber of a heartbeat, which must not run them. So the hold
+    // stays, without a timer, until the end of this iteration.
     this.endHold = () => {}
     const hold = this.endHold
     this.loop.afterIteration(() => {
@@ -82,7 +85,7 @@ export class TimeSlices {
     })
   }
 
-  /** Whether a handler that wants to run now must wait. If not, the slice has begun. */
+  /** Whether a handler that wants to run now must wait. If no slice is running, this begins one. */
   mustWait(): boolean {
     if (this.endHold !== undefined) return true
     const now = this.loop.nowMillis()
@@ -106,7 +109,8 @@ export class TimeSlices {
   }
 
   private enqueue(queue: Array<Task>, task: Task): void {
-    // The fake timers of a test may have dropped the task that ends this slice. All handlers would then wait for ever.
+    // The end of this slice is scheduled already, but the fake timers of a test may have dropped that task. All
+    // handlers would then wait for ever. So the first handler that waits schedules it again.
     if (queue.push(task) === 1) this.endSliceLater()
   }
 
@@ -129,7 +133,8 @@ export class TimeSlices {
 
   /**
    * Runs waiting handlers until the slice is long. Those that have started come first, so that their jobs end and their
-   * time limits don't pass. But if one of them has used up a slice, the next slice begins with a start.
+   * time limits don't pass. But if the last handler to run was such a one, this slice begins with a new handler, so
+   * that those don't starve.
    */
   private readonly release = (): void => {
     this.endHold = undefined
@@ -164,7 +169,10 @@ export const SimulatedTimeSlices = Context.Reference<TimeSlices | undefined>(
   }
 )
 
-/** Returns `undefined` under a `TestClock`. Its leases don't pass in real time, and it must be repeatable. */
+/**
+ * Returns the time slices for a fiber. Under a `TestClock` there are none, unless a simulation provides them. Leases
+ * don't pass in real time there, and tests must be repeatable.
+ */
 export const timeSlicesOf = (fiber: AnyFiber): TimeSlices | undefined => {
   const clock = fiber.getRef(Clock.Clock)
   return hasHostTimers(clock) ? hostSlices : fiber.getRef(SimulatedTimeSlices)
@@ -187,9 +195,9 @@ class HandlerScheduler implements Scheduler.Scheduler {
   }
 
   shouldYield(fiber: AnyFiber): boolean {
-    // The count is 1 if the fiber has just been started or resumed. A fiber that starts is not stopped, because its
-    // parent may rely on `startImmediately`. Nor is one that was interrupted: until its finalizers have run, it would be
-    // given items that it never passes on.
+    // `currentOpCount` is 1 if the fiber has just been started or resumed. A fiber with a new id has just been started.
+    // It is not stopped, because its parent may rely on `startImmediately`. Nor is a fiber stopped that was
+    // interrupted: until its finalizers have run, it would be given items that it never passes on.
     if (fiber.currentOpCount === 1) {
       if (fiber.id > this.newestFiberId) this.newestFiberId = fiber.id
       else if (!isInterrupted(fiber) && this.slices.mustWait()) {
@@ -232,7 +240,10 @@ export const inTimeSlices = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.E
       : scheduled
   })
 
-/** Runs work that handlers wait for, such as heartbeats. A handler may have started it, but it must not wait in line. */
+/**
+ * Runs work that handlers wait for, such as heartbeats. Even if a handler has started that work, it never waits for a
+ * slice.
+ */
 export const outsideTimeSlices = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ cache: { scheduler } }) =>
     HandlerScheduler.is(scheduler) ? Effect.provideService(self, Scheduler.Scheduler, scheduler.inner) : self

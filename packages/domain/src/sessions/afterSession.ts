@@ -117,7 +117,10 @@ export const orphanRanges = (all: Range, sids: ReadonlyArray<string>): ReadonlyA
   return starts.map((start, i) => ({ start, end: prefixes[i] ?? all.end, limit: 1 }))
 }
 
-/** Decides where the cleanup after the sessions of a user runs. */
+/**
+ * Runs the cleanup after the sessions of one user of a server. The caller may, for example, run it in a fiber of its
+ * own.
+ */
 export type ForUser<Id> = (
   user: string,
   work: Effect.Effect<unknown, StoreError, Id>

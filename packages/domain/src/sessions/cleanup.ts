@@ -1,9 +1,9 @@
 /**
  * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs.
  *
- * When a session ends, any process may run its actions, also one with more rights. So a user could write an action that
- * changes cells which are forbidden to that user. To prevent that, a server checks each new action by this table, and
- * `prefixes` must name all that `run` writes.
+ * When a session ends, any process may run its actions, even a process with more rights than the session's user. So a
+ * user could write an action that changes cells which are forbidden to that user. To prevent that, a server checks each
+ * new action against this table. For that check, `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
@@ -55,6 +55,7 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
 const kinds: Kinds = {
+  // Requeues an item of a queue that was being handled.
   giveBack: {
     schema: Schema.Struct({
       kind: Schema.Literal("giveBack"),
@@ -69,6 +70,7 @@ const kinds: Kinds = {
     run: (tx, action, key) =>
       isPlanned(tx, key) ? undoDelivery(tx, action) : requeue(tx, withRandomBackoff(action, key), sessionEnded)
   },
+  // Moves the items of an allotment back into their queue.
   moveBack: {
     schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
     prefixes: ({ from, to }) => [from, to],
@@ -79,6 +81,7 @@ const kinds: Kinds = {
     prefixes: ({ keys }) => keys,
     run: (tx, { keys }) => keys.forEach((key) => tx.delete(key))
   },
+  // Releases a lock on paths, or withdraws a request for one.
   unlock: {
     schema: Schema.Struct({
       kind: Schema.Literal("unlock"),
@@ -94,11 +97,13 @@ const kinds: Kinds = {
     run: (tx, { nodes, tree }, key) =>
       LockCells.ticketKeys(tree, nodes, LockCells.stampOf(key)).forEach((ticket) => tx.delete(ticket))
   },
+  // Deletes one ticket from a wait queue.
   ticket: {
     schema: Schema.Struct({ kind: Schema.Literal("ticket"), prefix: StoredKey, nonce: Schema.String }),
     prefixes: ({ prefix }) => [prefix],
     run: (tx, { prefix }, key) => tx.delete(prefix + LockCells.stampOf(key))
   },
+  // Returns a tuple that was taken to its tuple space.
   restore: {
     schema: Schema.Struct({
       kind: Schema.Literal("restore"),
@@ -115,6 +120,7 @@ const kinds: Kinds = {
     run: (tx, action, key) =>
       requeueTuple(tx, action, settleTake(action.kind, isPlanned(tx, key) ? "cancelled" : "died") === "return")
   },
+  // Ends the runs of the session's active jobs in one queue.
   jobs: {
     schema: Schema.Struct({
       kind: Schema.Literal("jobs"),

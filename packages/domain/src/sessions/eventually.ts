@@ -47,6 +47,7 @@ export const eventually = <R>(
   )
 }
 
+/** A transaction that must take effect. `ofRetries` gives the context for the retries in the background. */
 interface Work<R> {
   readonly transaction: Effect.Effect<unknown, StoreError, R>
   readonly ofRetries: () => Context.Context<R>
@@ -54,8 +55,9 @@ interface Work<R> {
 }
 
 /**
- * Begins `eventually` at once, on a store that answers asynchronously. The first try has the context `ofCaller`. Returns
- * the caller's wait, which ends sooner if the transaction completes `waited`.
+ * Starts the work of `eventually` at once, on a store that answers asynchronously. The first try has the context
+ * `ofCaller`. Returns an effect by which the caller waits for that try. A caller that wants to stop waiting earlier
+ * passes `waited`, and completes it.
  */
 export const beginEventually = <R>(
   engine: Engine,
@@ -107,8 +109,9 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
 /**
  * Returns whether a commit without a response took effect. If so, the caller's next transaction sees its writes.
  *
- * The question may get no response either. That must not look like `CommitUnknown` of the work that undoes the commit,
- * because `retryUntilKnown` would then take that work for done.
+ * The question to the store may get no response either. That error is replaced by `Unavailable`. This function often
+ * runs as a part of the work that undoes the commit. If it failed with `CommitUnknown`, `retryUntilKnown` would ask for
+ * the outcome of the wrong commit, and could conclude that the undoing is done.
  */
 export const wasCommitted = (engine: Engine, id: CommitId): Effect.Effect<boolean, StoreError> =>
   Effect.matchEffect(engine.outcome(id), {
@@ -179,9 +182,9 @@ export const releaseInBackground = <Id>(
 ): Effect.Effect<void, never, Id> => undo(store, self, undone, "release")
 
 /**
- * Like `releaseInBackground`, for a caller that needs the result, and so waits until the store has told the outcome. The
- * release goes on in the background only after an interruption or an error, so it must be idempotent. Call this in an
- * uninterruptible region, whose `restore` this is.
+ * Like `releaseInBackground`, for a caller that needs the result, and so waits until the store has told the outcome.
+ * After an interruption or an error, the release runs again in the background, so it must be idempotent. Call this
+ * inside `Effect.uninterruptibleMask`, and pass its `restore`.
  */
 export const releaseAndConfirm = <A, Id>(
   store: StoreKey<Id>,
@@ -192,7 +195,10 @@ export const releaseAndConfirm = <A, Id>(
     releaseInBackground(store, self, Exit.failCause(cause))
   )
 
-/** Like `releaseInBackground`, for items that no session would bring back. */
+/**
+ * Like `releaseInBackground`, for items that were taken without a lease. The end of a session would not bring these
+ * back.
+ */
 export const requeueInBackground = <Id>(
   store: StoreKey<Id>,
   self: Effect.Effect<unknown, StoreError, Id>
@@ -211,8 +217,8 @@ const undo = <Id>(
   })
 
 /**
- * Runs a take whose steps are uninterruptible, in a fiber of its own. An interrupted caller waits for that fiber only for
- * the grace period. If the take still succeeds, `requeue` gets its result. Call this in an uninterruptible region.
+ * Runs a take whose steps are uninterruptible, in a fiber of its own. An interrupted caller waits for that fiber only
+ * for the grace period. If the take still succeeds, `requeue` gets its result. Call this in an uninterruptible region.
  */
 export const takeDetached = <A, E, R, Id>(
   store: StoreKey<Id>,

@@ -20,11 +20,13 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
 }
 
 /**
- * Returns the origin of the fencing tokens for a session that is about to open.
+ * Returns the *origin* of the fencing tokens for a session that is about to open. Tokens are counted from that origin,
+ * which is a cell of the store (`TokenRules.ts`).
  *
- * In a new epoch, the origin is moved to the wall time. It is also moved whenever the store has no session. The store
- * may have been replaced by an older copy without a new epoch, and its tokens would otherwise repeat. A user of a
- * server may not move the origin, and waits until the server's own session has.
+ * In a new epoch, the origin is set anew from the wall time. That also happens whenever the store has no session. The
+ * store may have been replaced by an older copy without a new epoch, and its tokens would otherwise repeat. A process
+ * that is connected as a user of a server may not set the origin. It waits until the server has done so for its own
+ * session.
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
   const user = restrictedTo(tx)
@@ -54,8 +56,11 @@ export const close = (tx: TxView, sid: string): void => {
 }
 
 /**
- * Ends a session for its owner. Returns whether it has cleanup actions. `isPlanned` says that the work under the session is
- * not to blame. Any process may run the cleanup, so the store must have that fact.
+ * Ends a session at the request of its owner. Returns whether the session has cleanup actions.
+ *
+ * `isPlanned` says that the session ends in good order, so that its unfinished work does not count as crashed. Any
+ * process may run the cleanup, so this fact is stored. Its cell is itself a cleanup action that does nothing, so the
+ * cleanup removes it.
  */
 export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean => {
   const start = Cells.cleanupPrefix(sid)

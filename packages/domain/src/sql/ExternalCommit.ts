@@ -33,8 +33,9 @@ import { giveWay } from "./giveWay.ts"
 const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
 
 /**
- * Makes the ids of an engine's external commits. These reach the store in any order. The engine's batches tell the
- * store to forget all lower sequences, so external commits need a client id of their own.
+ * Makes the ids of an engine's external commits. These commits reach the store in any order. Each batch of the engine
+ * tells the store that it may forget the outcomes of that client's lower sequence numbers, which would be wrong for
+ * them. So external commits have a client id of their own.
  */
 class ExternalIds {
   private readonly client: string
@@ -50,6 +51,7 @@ class ExternalIds {
 
   next(): { readonly id: CommitId; readonly resolvedBelow: number } {
     const sequence = ++this.sequence
+    // The store keeps only `window` outcomes for a client, so a sequence number that far back is given up.
     this.open.add(sequence).delete(sequence - this.window)
     return { id: { client: this.client, sequence }, resolvedBelow: this.open.values().next().value! }
   }
@@ -87,7 +89,8 @@ export class ExternalCommit {
     this.restore = restore
     this.ids = idsByEngine.get(engine) ?? new ExternalIds(engine)
     idsByEngine.set(engine, this.ids)
-    // This attempt may become a trial run, whose times tell the line when the next member can begin.
+    // If some keys are hot, this attempt may turn out to be the trial run before a turn. The line uses the times of
+    // that run to plan when the next member of the turn can begin, so they are recorded from here on.
     if (!engine.line.hotSpots.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
   }
 
@@ -114,8 +117,8 @@ export class ExternalCommit {
     if (work !== undefined) return Effect.flatMap(work, () => this.prepare(value))
     attempt.active = false
     this.result = Exit.succeed(value)
-    // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have
-    // their outcomes first.
+    // The attempt may have read the writes of pending commits. A request in a batch can be made to depend on those, but
+    // this request is in no batch. So it waits until these commits have their outcomes.
     return Effect.flatMap(attempt.engine.reader.awaitDependencies!(attempt), () => {
       if (engine.isClosed) return Effect.fail(engine.closedError())
       attempt.checkEpoch()
@@ -123,11 +126,14 @@ export class ExternalCommit {
       const pending = new PendingCommit(0, attempt.version, attempt.journal)
       const checks = checksOf(pending, [])
       if (!("reads" in checks)) return this.abort(checks)
-      // The external transaction must not stay open while this one waits.
+      // The attempt may have to wait for a transaction with priority, or for a turn. The external transaction must not
+      // stay open meanwhile, so the attempt ends and runs again later.
       if (isHeldBack(engine, attempt)) return this.abort(giveWay(attempt))
       const lineUp = beforeCommit(engine, attempt, pending.writes)
       if (lineUp !== undefined) return this.abort(lineUp)
-      // The request has a client id of its own, so the store would take a member's own turn for that of another client.
+      // A request normally asks the store to reject it if another client has the turn on its keys. A member of a turn
+      // must not ask for that. Its request has a client id of its own, so the store would take the member's own turn
+      // for that of another client.
       const turn = contenderIn(attempt.transaction)?.turn === undefined ? turnRuleOf(engine, attempt) : undefined
       this.prepared = { ...checks, writes: pending.writes, turn }
       return Effect.void
@@ -158,12 +164,14 @@ export class ExternalCommit {
   }
 
   /**
-   * As `commit`, but `sent` commits only the external transaction. The store must tell its outcome by `id`. Without an id,
-   * the transaction has written nothing.
+   * Like `commit`, but `sent` commits only the external transaction, without a request to the store. If its response is
+   * lost, the store must be able to tell its outcome by `id`. `id` is `undefined` if the external transaction has
+   * written nothing.
    */
   commitAlone<E>(id: AskedId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
     return this.settle(
       id,
+      // The store sends no reply here, so a success is turned into one that `settle` understands.
       Effect.map(sent, (): Reply => ({ _tag: "Committed", version: this.base() }))
     )
   }
@@ -181,7 +189,7 @@ export class ExternalCommit {
     return attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
   }
 
-  /** Accepts the reply. If none arrives, asks the store for the outcome. */
+  /** Runs `sent`, and acts on its reply. If none arrives, asks the store for the outcome. */
   private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
       if (this.isAbandoned) return yield* Effect.interrupt
@@ -200,7 +208,7 @@ export class ExternalCommit {
 
   /**
    * Waits for the response to the commit. If the caller is interrupted, the commit may still take effect. So the wait
-   * goes on for half of the grace period. The other half is for the question for its outcome.
+   * goes on for half of the grace period. The other half is left for asking the store about the outcome.
    */
   private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
     return Effect.gen({ self: this }, function* () {
@@ -213,6 +221,10 @@ export class ExternalCommit {
     })
   }
 
+  /**
+   * Asks the store for an outcome until it answers. If it does not within the grace period, the outcome counts as
+   * `Forgotten`.
+   */
   private outcomeOf(id: AskedId): Effect.Effect<Outcome> {
     const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
     return Effect.map(

@@ -5,7 +5,7 @@
 
 type Fields = Readonly<Record<string, any>>
 
-/** A cause may refer to itself. */
+/** Most causes that are followed. The limit is needed because a cause may refer to itself. */
 const maxCauses = 16
 
 /** Returns an error and its causes, outermost first. Prisma has the cause in `meta`. */
@@ -39,7 +39,10 @@ const connectionCodes = [
   /^(CONNECTION_(CLOSED|DESTROYED|ENDED)|(CONNECT|QUEUE)_TIMEOUT|CANCEL_UNANSWERED)$/
 ]
 
-/** What Prisma's adapter makes of the error of a socket. Prisma's own code is no help: each raw query fails with P2010. */
+/**
+ * The `kind`s into which Prisma's adapter turns the errors of a socket. Prisma's own error code is no help, because
+ * each raw query fails with P2010.
+ */
 const prismaKinds = ["ConnectionClosed", "DatabaseNotReachable", "SocketTimeout", "TlsConnectionError"]
 
 /** The errors that have no code of their own. */
@@ -59,15 +62,18 @@ const hasClientFields = (error: Fields): boolean =>
   ("query" in error && ("params" in error || "parameters" in error)) || "clientVersion" in error
 
 /**
- * `pg` and Postgres.js may pass on the bare error of a socket. Then only its stack or its address tells it from that of
- * an HTTP client.
+ * Whether the bare error of a socket comes from a connection to PostgreSQL. `pg` and Postgres.js may pass on such an
+ * error as it is. Then only its stack or its address tells it from the error of an HTTP client.
  */
 const isOfSqlSocket = ({ address, port, stack }: Fields): boolean =>
   matches([/node_modules[\\/](pg|pg-pool|postgres)[\\/]/], stack) ||
   matches([/\.s\.PGSQL\.\d+$/], address) ||
   [5432, 6432].includes(port)
 
-/** Whether the cause at `index` comes from a SQL client. A `SqlError` has its reason between itself and that cause. */
+/**
+ * Whether the cause at `index` comes from a SQL client. Effect's `SqlError` wraps a reason, which wraps that cause, so
+ * it would stand two places earlier.
+ */
 const isOfClient = (causes: ReadonlyArray<Fields>, index: number): boolean =>
   causes[index - 2]?.["_tag"] === "SqlError" ||
   hasClientFields(causes[index - 1] ?? {}) ||
@@ -88,7 +94,10 @@ export const isSqlOutage = (error: unknown): boolean =>
     }
   )
 
-/** Whether an outage may never end by itself: the login is wrong, or a statement or its wait for a lock is too slow. */
+/**
+ * Whether an outage is one that may never end by itself: the login is wrong, or a statement or its wait for a lock
+ * exceeds a time limit.
+ */
 export const isSqlRefusal = (error: unknown): boolean =>
   causesOf(error).some(
     ({ code, message, originalCode, reason }) =>

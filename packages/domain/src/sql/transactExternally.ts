@@ -17,9 +17,9 @@ import { attemptOf, transact } from "../transaction/run/runTransaction.ts"
 import { ExternalCommit } from "./ExternalCommit.ts"
 
 /**
- * Runs `attempt` as often as `Tx.transact` would run a body. Each time it begins an external transaction, runs the user's
- * body, and ends that transaction by the given commit or by a rollback. The store must answer asynchronously, and the
- * caller must not be in a transaction.
+ * Runs `attempt` as often as `Tx.transact` would run a body. Each time it begins an external transaction, runs the
+ * user's body, and ends that transaction by the given commit or by a rollback. The store must answer asynchronously,
+ * and the caller must not be in a transaction.
  */
 export const transactExternally = (
   attempt: (commit: ExternalCommit) => Effect.Effect<any, any, any>,
@@ -45,8 +45,8 @@ export const transactExternally = (
   })
 
 /**
- * Nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`. So an attempt has a fiber of its own, for which an interrupted
- * caller waits only for the grace period.
+ * Runs an attempt in a fiber of its own, because nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`. An interrupted
+ * caller waits for that fiber only for the grace period, and then abandons the commit.
  */
 const detached = <A, E, R>(attempt: Effect.Effect<A, E, R>, commit: ExternalCommit): Effect.Effect<A, E, R> =>
   Effect.uninterruptibleMask((restore) =>
@@ -83,7 +83,8 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
     if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
     else if (isKept && branch.ending === undefined) branch.merge()
   } catch (thrown) {
-    // Any other exception is a bailout: `parent` has ended or must run again. `parent` knows that already.
+    // Any other exception is a bailout, which means that `parent` has ended or must run again. `parent` has recorded
+    // that already, so the exception is dropped.
     if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()

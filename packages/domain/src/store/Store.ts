@@ -1,8 +1,8 @@
 /**
  * The store that collections live in. To run a program on another backend, give `Store.layer` another backend Layer.
  *
- * Effect shares Layers by reference, so a plain Layer that needs a `Backend` would give one tenant's store to another
- * tenant. `Store.layer` therefore has a Layer for each backend and its options.
+ * Effect builds each Layer object only once. If `Store.layer` were one plain Layer that needs a `Backend`, two tenants
+ * with different backends would get the same store. So it makes a separate Layer for each backend and its options.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -40,7 +40,7 @@ export interface ChangesOptions {
 
 /**
  * Something that `snapshot` can read: an effect, or a collection with `entries`, `get` or `values`. A topic can be of
- * any length, so it is none of these. Pass `topic.values({ limit })`.
+ * any length, so it can't be passed as it is. Pass `topic.values({ limit })`.
  */
 export type Readable<A, R> =
   | Effect.Effect<A, StoreError, R>
@@ -77,11 +77,11 @@ export interface StoreStatics<Id> {
   readonly layer: {
     /**
      * Opens a store on a backend. The same backend Layer with equal options gives the same store Layer, so everything
-     * below one `Effect.provide` shares one store. With other options it gives a second store on the same data, which works
-     * as that of another process does. Two calls of `Effect.provide` beside each other open two stores.
+     * below one `Effect.provide` shares one store. With other options it gives a second store on the same data, which
+     * works as that of another process does. Two calls of `Effect.provide` beside each other open two stores.
      *
-     * Without a backend, the Layer requires one: `Store.layer().pipe(Layer.provide(backend))`. You can provide different
-     * backends to the same Layer, and each gets its own store.
+     * Without a backend, the Layer requires one: `Store.layer().pipe(Layer.provide(backend))`. You can provide
+     * different backends to the same Layer, and each gets its own store.
      *
      * Throws `RangeError` for an unknown option, and for a value that is no whole number.
      *
@@ -100,7 +100,8 @@ export interface StoreStatics<Id> {
   readonly layerMemory: Layer.Layer<Id>
   /**
    * Returns the outcome of a commit that failed with `CommitUnknown`. The result is final: an id that the store has
-   * never seen is rejected from then on. In a store that has moved, the id of another process may be `Forgotten`.
+   * never seen is rejected from then on. If the store has moved, the outcome for an id of another process may be
+   * `Forgotten`.
    *
    * - Conflicts: none.
    * - Cost: 1 round trip.
@@ -118,7 +119,8 @@ export interface StoreStatics<Id> {
    * Reads several collections at one version, in one transaction. Returns their contents under the same names.
    *
    * - Errors: also those of the collections, such as `Undecodable`.
-   * - Conflicts: none in the end. It keeps its snapshot beside writers, as each transaction that only reads.
+   * - Conflicts: none that make it fail. Like each transaction that only reads, it keeps its snapshot while others
+   *   write.
    * - Cost: reads all of them into memory.
    */
   readonly snapshot: <const C extends Readonly<Record<string, unknown>>>(
@@ -282,7 +284,10 @@ const layerFor = <Id, E, R>(
   return known.get(id)!
 }
 
-/** Effect does not share the result of `fromBuild`. So each use of this Layer looks at the backend that it was given. */
+/**
+ * The Layer for `Store.layer()` without a backend. Effect does not share the result of `fromBuild`. So each use of this
+ * Layer looks at the backend that it was given, and builds the Layer for that backend.
+ */
 const layerOnContext = <Id>(key: StoreKey<Id>, given: StoreOptions | undefined): Layer.Layer<Id, never, Backend> => {
   const options = withDefaults(given)
   return Layer.fromBuild((memoMap, scope) =>

@@ -85,11 +85,17 @@ class ExpiredReads implements Participant {
   }
 }
 
-/** Weft can't see whether the SQL of an external transaction writes. */
+/**
+ * Whether an attempt counts as a writer. One with an external transaction does, because Weft can't see whether its SQL
+ * writes.
+ */
 const isWriting = ({ journal, transaction }: Attempt): boolean =>
   (journal.hasWrites || transaction.options.external !== undefined) && !isRecordedReader(transaction)
 
-/** An operation that runs again forgets its reads, and an item may have been renewed since. So this reads each again. */
+/**
+ * Removes those of the items that are unchanged. It reads each one again, because an operation that was run again has
+ * forgotten its earlier reads, and the item may have been renewed since.
+ */
 const remove = (tx: TxView, removals: ReadonlyArray<Removal>): void => {
   const keys = removals.flatMap(({ items }) => items.map(({ key }) => key))
   tx.prefetch(keys, [])

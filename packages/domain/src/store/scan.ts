@@ -1,9 +1,10 @@
 /**
  * Reads whole collections that are too large for one read, as they were at one version.
  *
- * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. `scan` holds
- * the version of the first one, and can pass on each page at once. `scanToEnd` follows the store's stream of changes, and
- * returns what has changed up to the last page.
+ * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. There are
+ * two ways to deal with that. `scan` holds the version of the first page, and so can pass on each page at once.
+ * `scanToEnd` follows the store's stream of changes instead, and returns the pages together with what has changed up to
+ * the last one.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -79,7 +80,10 @@ const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Cou
   from: reverse === true ? ranges[range]!.end : ranges[range]!.start
 })
 
-/** Reads ranges page by page. A read of the present fails while the store is being restored. */
+/**
+ * Returns a function that reads the page at a position. It reads at the version `held`, if that is given. Otherwise it
+ * reads the present state, and fails while the store is being restored.
+ */
 const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, course: Course = {}) => {
   const { firstPageItems = pageItems, reverse } = course
   const steps = new StepLimit(pageItems)
@@ -102,10 +106,15 @@ const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, course: Course
     })
 }
 
-/** The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there. */
+/**
+ * The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there.
+ */
 export interface Scanned<A> {
   readonly version: Version
-  /** The time before the last page. By a later one, a row that was renewed after `version` would seem to have expired. */
+  /**
+   * The time just before the last page was read. Use it to decide what has expired. With a later time, a row that was
+   * renewed after `version` would wrongly seem to have expired.
+   */
   readonly nowMillis: number
   readonly rows: ReadonlyArray<A>
   readonly changed: ReadonlyMap<Key, Cell | undefined>
@@ -137,7 +146,8 @@ export const scanToEnd = <A, R>(
     while (next !== undefined && changes.error === undefined) {
       nowMillis = yield* now
       const page: PageReply = yield* read(next)
-      // A store that lags, or has lost commits, may answer from before the first page. No change would correct that page.
+      // A store that lags, or has lost commits, may answer from before the first page. No change would correct that
+      // page.
       if (page.version < first.version) return undefined
       newest = Math.max(newest, page.version)
       next = page.next
@@ -155,7 +165,7 @@ export const scanToEnd = <A, R>(
   )
 
 interface ScanOptions extends Course {
-  /** Names the scan among the long snapshots of the reports. */
+  /** The name under which reports show this scan if it holds its snapshot for long. */
   readonly name: string
   readonly backend: Source
   readonly past: Past
@@ -165,8 +175,8 @@ interface ScanOptions extends Course {
 
 /**
  * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
- * Fails if its snapshot is lost (`past/snapshotErrors.ts`). Needs memory for a page, and for what others change ahead of
- * it.
+ * Fails if its snapshot is lost (`past/snapshotErrors.ts`). Needs memory for one page, and for the old cells of the
+ * keys that others change before the scan has reached them.
  */
 export const scan = (
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
@@ -178,6 +188,7 @@ export const scan = (
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
     let ahead = first.next
+    // Whether the scan has yet to read a key. Only for such keys must the old cells be kept.
     const mayRead = (key: Key): boolean => {
       const range = ranges.findIndex(({ end, start }) => start <= key && key < end)
       if (ahead === undefined) return false
@@ -247,5 +258,5 @@ class KnownChanges {
   }
 }
 
-/** Never leaves `scanToEnd`. */
+/** Stands for a gap in the stream of changes. `scanToEnd` catches it, so no caller sees it. */
 const tooSlow = unavailable("The stream of changes has had a gap")

@@ -63,12 +63,16 @@ export interface Options {
   readonly timeout?: Duration.Input
   /** Name of the transaction in messages, spans and metrics. A nested one has no span and no metrics of its own. */
   readonly label?: string
-  /** `false`: after repeated conflicts, don't make other processes wait for this transaction. A short one still takes turns. Default: `true`. */
+  /**
+   * `false`: after repeated conflicts, don't make other processes wait for this transaction. If it is short, it still
+   * takes turns with them on hot keys. Default: `true`.
+   */
   readonly escalate?: boolean
   /**
-   * `true`: reads one version from the first read on, and remembers no reads, so a report over millions of entries needs
-   * little memory. A write fails with `InvalidInput`, and `Tx.retry` can't wait. Nested, it only refuses writes. It costs a
-   * round trip where the cache would answer, so leave it out for short reads.
+   * `true`: the transaction reads one version of the store from its first read on, and does not remember what it has
+   * read. So a report over millions of entries needs little memory. A write fails with `InvalidInput`, and `Tx.retry`
+   * can't wait. In a nested transaction, the option only refuses writes. It costs a round trip where the cache would
+   * answer, so leave it out for short reads.
    */
   readonly readOnly?: boolean
   /** The store to run on. Default: `Store`. */
@@ -91,7 +95,8 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  *
  * Nested transactions may run concurrently (`Effect.forEach` with `concurrency`, `Effect.race`). Each sees the writes
  * of the others only after they have ended. Its body may run again if another one has changed what it read. In a race,
- * wrap each side as a whole in `transact`, so that the loser leaves no writes. That includes a side that is a race itself.
+ * wrap each side as a whole in `transact`, so that the loser leaves no writes. That includes a side that is a race
+ * itself.
  *
  * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, ask `Store.outcome`. After every other error,
  *   nothing was written.
@@ -135,8 +140,8 @@ const noOptions = {}
 /** Runs a transaction with options. */
 export const transactWith: {
   /**
-   * Runs a transaction with options. They also hold in a nested transaction: its `retry` and `timeout` count the
-   * attempts and the time of the transaction around it, and their errors come from the nested call.
+   * Runs a transaction with options. The options also apply to a nested transaction. Only the outermost transaction has
+   * attempts and waits, so the nested `retry` and `timeout` count those. Their errors still come from the nested call.
    *
    * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
    *   written then.
@@ -172,9 +177,9 @@ export const transactWith: {
 } = dual(2, (self: Effect.Effect<any, any, any>, options: Options) => run(self, options.store ?? Store, options))
 
 /**
- * Runs an effect as one transaction, and returns its result with a version: that of its commit, or if it wrote nothing,
- * that of the state that it has read. Give the version to `changes({ from })` to hear of exactly what comes later, or to
- * `compareAndSet` after a write. Can't run inside another transaction.
+ * Runs an effect as one transaction, and returns its result with a version. That is the version of its commit, or if it
+ * wrote nothing, of the state that it has read. Give the version to `changes({ from })` to hear of exactly what comes
+ * later, or to `compareAndSet` after a write. Can't run inside another transaction.
  *
  * ```ts
  * const { value, version } = yield* Tx.versioned(users.entries())
@@ -203,12 +208,12 @@ export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}
   )
 
 /**
- * Runs an effect as one transaction without committing it, and returns what it reads and writes, its round trips, and what
- * conflicts with it. `String(explanation)` is a text for people.
+ * Runs an effect as one transaction without committing it, and returns what it reads and writes, its round trips, and
+ * what conflicts with it. `String(explanation)` is a text for people.
  *
  * The round trips are those to a remote store if nothing is in the cache. So a test in memory finds the same ones as
- * production. The body runs at least twice, and its `onCommit` effects never. A `WeftRateLimiter` answers as it would, but
- * takes no token, and is not in the result. What the body does in `Tx.outside`, on another runtime, or outside the
+ * production. The body runs at least twice, and its `onCommit` effects never. A `WeftRateLimiter` answers as it would,
+ * but takes no token, and is not in the result. What the body does in `Tx.outside`, on another runtime, or outside the
  * store, such as your own SQL, is not undone. Can't run inside another transaction.
  *
  * - Errors: those of the effect, and `StoreError`.
@@ -246,8 +251,9 @@ export interface LiveOptions<A, Id = Store> {
    */
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
   /**
-   * How long a live result lasts without a commit, at least 100 ms. Set it if the query reads `Date.now()`, or anything
-   * else outside the store. Default: 10 seconds if it has read Effect's `Clock`, and else no limit.
+   * How long a result stays valid if nothing is committed. After that the query runs again. At least 100 ms. Set it if
+   * the query reads `Date.now()`, or anything else outside the store. Default: 10 seconds if the query has read
+   * Effect's `Clock`, and else no limit.
    */
   readonly lifetime?: Duration.Input | undefined
   /** Name of the query in messages, spans and metrics. */
@@ -260,16 +266,15 @@ export interface LiveOptions<A, Id = Store> {
  * Makes a live query: streams the result of a read-only transaction, and each later one that differs.
  *
  * Each result is of one state of the store, and none is older than the one before. The body runs again only when
- * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow consumer
- * gets the newest result, and misses those in between.
+ * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow
+ * consumer gets the newest result, and misses those in between.
  *
  * The stream fails if the body does. It fails with `InvalidInput` if the body writes, and nothing is written. After its
  * first result it outlasts an outage of the store. Can't run inside another transaction.
  *
  * - Errors: those of the body, and `StoreError` as for `transact`.
  * - Conflicts: none for others, because it only reads.
- * - Cost: the reads of the body for each run. While it waits, it costs commits of other keys O(log n) for n live
- *   queries.
+ * - Cost: the reads of the body for each run. While n live queries wait, a commit of other keys costs O(log n) more.
  *
  * @example
  * ```ts run
@@ -302,7 +307,10 @@ export const live = <A, E, R, Id = Store>(
   return Stream.map(results, ({ value }) => value)
 }
 
-/** A function that runs each call as one transaction. What follows the body changes its effect, as for `Effect.fn`. */
+/**
+ * Makes a function that runs each call as one transaction. As with `Effect.fn`, further functions after the body
+ * transform the effect of each call.
+ */
 export interface Fn<O> {
   <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>>(
     body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>
@@ -524,9 +532,9 @@ export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Ef
   })
 
 /**
- * Runs an effect outside the current transaction, if there is one. Use it for work whose result other callers share, such
- * as the lookup of a `Cache`. The effect sees only committed data. Its writes commit at once, stay after a rollback, and
- * happen again if the body calls it again. It stays under the caller's locks.
+ * Runs an effect outside the current transaction, if there is one. Use it for work whose result other callers share,
+ * such as the lookup of a `Cache`. The effect sees only committed data. Its writes commit at once, stay after a
+ * rollback, and happen again if the body calls it again. It stays under the caller's locks.
  *
  * - Errors: those of the effect.
  * - Conflicts: what it reads is not checked when the current transaction commits. If it writes what that transaction
@@ -557,9 +565,11 @@ export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A,
   })
 
 /**
- * Makes a `RequestResolver` run one batch for each transaction, inside that transaction. A nested transaction has its own
- * batch, and requests outside of transactions share one. A transaction that uses the store through a plain resolver dies
- * with `SharedWorkInTransaction`. So does one whose resolver keeps its results (`withCache`, `asCache`, `persisted`).
+ * Makes a `RequestResolver` run one batch for each transaction, inside that transaction. A nested transaction has its
+ * own batch, and requests outside of transactions share one.
+ *
+ * Without this wrapper, a transaction that uses the store through a resolver dies with `SharedWorkInTransaction`. It
+ * also does if the resolver keeps its results (`withCache`, `asCache`, `persisted`).
  *
  * - Errors: if a batch fails, only its own requests do.
  * - Conflicts: what a batch reads and writes counts for its transaction.
@@ -569,8 +579,8 @@ export const resolver = <A extends Request.Any>(self: RequestResolver<A>): Reque
   perTransaction(self, attemptOf, Fences)
 
 /**
- * Returns the number of this attempt, counted from 1, and why the previous one ended: by a `conflict`, by `Tx.retry`, or
- * by a `restart` that Weft has needed for itself, for example because its cache was outdated.
+ * Returns the number of this attempt, counted from 1, and why the previous one ended: by a `conflict`, by `Tx.retry`,
+ * or by a `restart` that Weft has needed for itself, for example because its cache was outdated.
  *
  * - Conflicts: none.
  * - Cost: no read.

@@ -62,7 +62,9 @@ class LastOperations implements Participant {
   }
 }
 
-/** Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction. */
+/**
+ * Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction.
+ */
 export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
   const { transaction } = asAttempt(tx)
   if (transaction.isOneOperation) return false

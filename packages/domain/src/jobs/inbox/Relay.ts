@@ -97,7 +97,9 @@ export class Relay {
     )
   }
 
-  /** Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start. */
+  /**
+   * Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start.
+   */
   run(expectJobs?: () => void): Effect.Effect<never, StoreError, any> {
     return this.with((local, { engine }) => {
       const { mutex, woken } = local

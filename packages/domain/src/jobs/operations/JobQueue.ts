@@ -63,8 +63,8 @@ export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): Sto
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
 
 /**
- * Call this when the user removes or replaces the value of a job. Throws `StoreError` (`Undecodable`) if the transaction has
- * seen only a part of that value, and has written a changed copy.
+ * Call this when the user removes or replaces the value of a job. Throws `StoreError` (`Undecodable`) if the
+ * transaction has seen only a part of that value, and has written a changed copy.
  */
 export const noteValueRemoval = ({ cells }: JobIds, tx: TxView, id: string): void =>
   newerReads.noteRemoval(tx, sightingKey(cells, id))

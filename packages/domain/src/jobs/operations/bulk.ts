@@ -238,8 +238,8 @@ class Bulk<A> {
   }
 
   /**
-   * Returns the keys of the children that this call has yet to retry. A parent often ends before its children, and so comes
-   * first in the lists. If it were retried first, it would start without their results.
+   * Returns the keys of the children that this call has yet to retry. A parent often ends before its children, and so
+   * comes first in the lists. If it were retried first, it would start without their results.
    */
   private childrenToRetry(tx: TxView, cursor: Cursor, parent: StoredJob): ReadonlyArray<Key> {
     if (!this.mayRetryChildren(parent)) return []

@@ -66,8 +66,8 @@ export const foundAt = (tx: TxView, cells: JobCells, criteria: Criteria, key: Ke
 }
 
 /**
- * Reads a stretch. `last` is its last key, or `undefined` if the range ends within it. `nextLimit` is how many entries the
- * next stretch may have, judged by the size of these.
+ * Reads a stretch. `last` is its last key, or `undefined` if the range ends within it. `nextLimit` is how many entries
+ * the next stretch may have, judged by the size of these.
  */
 export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, range: Range & { limit: number }) => {
   const entries = tx.range(range)

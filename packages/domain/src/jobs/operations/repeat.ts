@@ -73,6 +73,9 @@ export const planSchedule = <A>(
   return { id, record, schedule, value: base.values.encode(tx, value, cells.jobs), next }
 }
 
+/**
+ * Stores a schedule, in the place of an earlier one with its id. Throws `StoreError` if an unfinished job has the id.
+ */
 export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedSchedule): void => {
   const { id, next, record, schedule, value } = planned
   const { cells } = queue
@@ -89,7 +92,7 @@ export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedS
     old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
   const ready = StoredSchedule.unlessEnded(schedule, time)
   // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
-  // also long after the end. An earlier schedule with this id is deleted.
+  // even long after these have ended. Nothing is stored then, and an earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
   const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
   cells.put(tx, before, { id, value, record: { ...record, state: "delayed", ready, schedule: stored } })

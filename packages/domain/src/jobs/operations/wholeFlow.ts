@@ -3,9 +3,9 @@
  * These may be in other queues. A flow can exceed one commit, so this first finds its jobs, and then changes them in
  * steps.
  *
- * The order of the steps keeps every state between them safe. A cancel reaches a parent before its children, or a parent
- * with `onChildFailure: "continue"` would start. A retry reaches the children first, or their parent would start without
- * their results. After an interruption, a second call finds the same jobs, and does the rest.
+ * The order of the steps keeps every state between them safe. A cancel reaches a parent before its children, or a
+ * parent with `onChildFailure: "continue"` would start. A retry reaches the children first, or their parent would start
+ * without their results. After an interruption, a second call finds the same jobs, and does the rest.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"

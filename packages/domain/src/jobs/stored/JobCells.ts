@@ -1,6 +1,6 @@
 /**
- * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a transaction.
- * `JobStates.ts` decides what follows from a change.
+ * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a
+ * transaction. `JobStates.ts` decides what follows from a change.
  *
  * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its *record*: its
  * state, priority, times and so on. So the reply to a worker's take has all that the worker needs. Every change of a
@@ -226,8 +226,8 @@ export class JobCells extends JobKeys {
   }
 
   /**
-   * Whether this transaction has written the entry with this key. Nothing must be fetched for such an entry. The time in
-   * its key may change each time the operation runs, so the operation would fetch again and again.
+   * Whether this transaction has written the entry with this key. Nothing must be fetched for such an entry. The time
+   * in its key may change each time the operation runs, so the operation would fetch again and again.
    */
   private hasAdded(tx: TxView, key: Key | undefined): boolean {
     return key !== undefined && tx.determines(key) && tx.get(key) !== undefined
@@ -326,8 +326,8 @@ export class JobCells extends JobKeys {
   // Writing a job ----------------------------------------------------------------------------------------------------
 
   /**
-   * Writes a job: its entry, and the locator, counters, slots and wake-ups that follow from it. `before` is the same job
-   * as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
+   * Writes a job: its entry, and the locator, counters, slots and wake-ups that follow from it. `before` is the same
+   * job as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
    */
   replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
     const after = this.storeValue(tx, before, given)
@@ -455,7 +455,9 @@ export class JobCells extends JobKeys {
     return tx.range({ start, end, limit }).map((entry) => this.jobAt(entry))
   }
 
-  /** Returns a page of a list for a caller, from `start` on. Its bytes include the values that have cells of their own. */
+  /**
+   * Returns a page of a list for a caller, from `start` on. Its bytes include the values that have cells of their own.
+   */
   listPage(tx: TxView, state: State, start: Key, limit: number): ReadonlyArray<StoredJob> {
     const entries = readInSteps(tx, { start, end: prefixEnd(this.lists[state]), limit })
     const bytesOf = (entry: Item) => entry.value.size + (decodeJob(entry.value).record.valueBytes ?? 0)

@@ -19,7 +19,9 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import { idSuffix, idWithout, type Position } from "./generatedIds.ts"
 import { decodeJob, encodeJob, type JobRecord, type ListPosition, plainRecord } from "./JobValue.ts"
 
-/** A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record. */
+/**
+ * A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record.
+ */
 export interface StoredJob {
   readonly id: string
   readonly record: JobRecord
@@ -76,7 +78,9 @@ export const isTaken = (state: List): state is "waiting" | "active" => state ===
  */
 export const mayPass = ({ group, slot }: JobRecord): boolean => group === undefined || slot !== undefined
 
-/** Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time. */
+/**
+ * Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time.
+ */
 export const placeOf = (at: ListPosition): Place => {
   const { finished, group, position, priority, ready, state } = at
   if (isTaken(state)) return ["waiting", priority, ready]
@@ -123,8 +127,8 @@ export class JobKeys {
   /** `(name, null, "outcome", id, serial)`: how a job has ended whose id a newer job has now (`outcomes.ts`). */
   readonly outcomes: Key
   /**
-   * Key of the cell that names the scheduler: `(name, null, "scheduler", wakeKey)`. The scheduler is the one worker that
-   * makes delayed jobs ready (`Maintenance.ts`).
+   * Key of the cell that names the scheduler: `(name, null, "scheduler", wakeKey)`. The scheduler is the one worker
+   * that makes delayed jobs ready (`Maintenance.ts`).
    */
   readonly scheduler: Key
   /** `(name, null, "urgent", priority, time, id)`: an index of the delayed jobs that have a priority (`dueJobs.ts`). */
@@ -145,7 +149,9 @@ export class JobKeys {
   readonly setAsideCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
-  /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`OutputCells.ts`). */
+  /**
+   * `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`OutputCells.ts`).
+   */
   readonly parentQueues: Key
   /**
    * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and

@@ -26,7 +26,9 @@ export interface JobRecord {
    */
   readonly state: State | "used"
   readonly ended?: FinishedState | undefined
-  /** Tells the jobs of one id apart. Each has a higher serial than the one before (`outcomes.ts`). `undefined` means 0. */
+  /**
+   * Tells the jobs of one id apart. Each has a higher serial than the one before (`outcomes.ts`). `undefined` means 0.
+   */
   readonly serial?: number | undefined
   /**
    * If a next job (see `hasNext`) was cancelled together with this job, this is its serial. Callers that wait for that

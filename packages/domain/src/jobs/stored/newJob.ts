@@ -153,7 +153,9 @@ const checkIdLength = (id: string, keyBytes: number): void => {
   if (bytes > maxBytes) throw jobLimitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
 }
 
-/** When and by which span a job was added to the inbox (`inbox/Relay.ts`). Its delay and its deadlines count from then. */
+/**
+ * When and by which span a job was added to the inbox (`inbox/Relay.ts`). Its delay and its deadlines count from then.
+ */
 export interface Relayed {
   readonly addedMillis: number
   readonly trace: string | undefined
@@ -202,7 +204,8 @@ export const newJob = (
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
   let ready = start > since ? finiteMillis(start + (unique - added.millis)) : unique
-  // A relayed job keeps its age, and its position among the jobs that were added directly. Its time has a fraction, too.
+  // A relayed job keeps its age, and its position among the jobs that were added directly. Its time has a fraction,
+  // too.
   if (relayed !== undefined && start <= since && since < now) ready = relayed.addedMillis
   return {
     id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),

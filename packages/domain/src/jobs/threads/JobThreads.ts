@@ -70,7 +70,9 @@ interface Thread {
   readonly fiber: Fiber.Fiber<unknown, unknown>
 }
 
-/** A `WorkerError` does not show what its thread has thrown. This adds that for the logs, and for the job's failures. */
+/**
+ * A `WorkerError` does not show what its thread has thrown. This adds that for the logs, and for the job's failures.
+ */
 const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
   const thrown = Cause.die(error.reason.cause ?? error.message)
   const message = `The thread of the handler has crashed. ${messageOf(thrown)}`
@@ -124,8 +126,8 @@ const runIn = Effect.fnUntraced(function* <R>(
  * client of a server. It starts a thread whenever none is idle, so `concurrency` limits their number. They end with the
  * scope.
  *
- * If the handler is interrupted, by a cancel, a time limit or the end of its worker, its thread ends. The thread has one
- * second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
+ * If the handler is interrupted, by a cancel, a time limit or the end of its worker, its thread ends. The thread has
+ * one second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
  *
  * The handler fails with the errors that fit the queue's `error` Schema, and with `WorkerError` if its thread has
  * crashed. Any other error in the thread becomes a defect with the same name and message.

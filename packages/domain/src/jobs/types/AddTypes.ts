@@ -44,13 +44,13 @@ export interface JobOptions {
   /** Jobs with a lower number start first. Default: 0. */
   readonly priority?: number | undefined
   /**
-   * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1 to
-   * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups are
+   * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1
+   * to 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups are
    * served round-robin, however many jobs each has. The key has at most 200 characters. `add` then reads the last job
    * of the group, so it conflicts with other additions to that group.
    *
-   * With `rateLimit`, at most `max` jobs of the group start within any time of this length, over all processes. Give all
-   * jobs of a group the same limit. `DJobs.group` changes it while the queue runs.
+   * With `rateLimit`, at most `max` jobs of the group start within any time of this length, over all processes. Give
+   * all jobs of a group the same limit. `DJobs.group` changes it while the queue runs.
    */
   readonly group?:
     | string
@@ -77,9 +77,9 @@ export interface JobOptions {
 
 export interface AddOptions extends JobOptions {
   /**
-   * Identifies the job, in at most 1,000 characters. While a job with this id waits, `onDuplicate` decides. While it runs, the
-   * newest value that is added runs afterwards, because the handler may have read older data. A job that is done is
-   * replaced by a new one. Default: a new id.
+   * Identifies the job, in at most 1,000 characters. While a job with this id waits, `onDuplicate` decides. While it
+   * runs, the newest value that is added runs afterwards, because the handler may have read older data. A job that is
+   * done is replaced by a new one. Default: a new id.
    */
   readonly id?: string | undefined
   /**
@@ -102,8 +102,8 @@ export interface AddOptions extends JobOptions {
   /** Starts the job at this time. Give either `at` or `delay`. */
   readonly at?: DateTime.DateTime.Input | undefined
   /**
-   * Starts the job after these have completed: at most 10,000, of any queues of the store. They must exist, so add them in
-   * the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
+   * Starts the job after these have completed: at most 10,000, of any queues of the store. They must exist, so add them
+   * in the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
    */
   readonly children?: ReadonlyArray<typeof JobSchemas.JobRef.Type> | undefined
   /** Default: `wait`. */

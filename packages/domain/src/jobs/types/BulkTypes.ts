@@ -32,7 +32,10 @@ export interface Filter<in A> {
   readonly where?: ((value: A) => boolean) | undefined
 }
 
-/** How far `retryAll`, `cancelAll` or `removeAll` is. The numbers include the calls that this one has resumed. */
+/**
+ * How far `retryAll`, `cancelAll` or `removeAll` has come. If a call was resumed with `from`, the numbers include the
+ * work of the earlier calls.
+ */
 export interface BulkProgress {
   /** How many jobs it has retried, cancelled or removed. */
   readonly changed: number
@@ -57,19 +60,20 @@ interface Flow {
 /**
  * The methods of a queue that change many jobs. Each returns how many it has changed.
  *
- * Outside of a transaction they commit up to 256 jobs at a time. Each commit tests its jobs again, so a job that no longer
- * matches stays as it is. They leave out schedules, and jobs that were added or retried after the call began. So a call
- * ends, however busy the queue is.
+ * Outside of a transaction they commit up to 256 jobs at a time. Each commit tests its jobs again, so a job that no
+ * longer matches stays as it is. They leave out schedules, and jobs that were added or retried after the call began. So
+ * a call ends, however busy the queue is.
  *
- * - Errors: `InvalidInput` for a filter without a condition, or with one that is `undefined`. `Undecodable` at the end, if
- *   `where` could not get the value of some jobs. These stay as they are, and all others were handled.
+ * - Errors: `InvalidInput` for a filter without a condition, or with one that is `undefined`. `Undecodable` at the end,
+ *   if this process could not decode the values of some jobs for `where`. These stay as they are, and all others were
+ *   handled.
  * - Conflicts: changes of the jobs of one step.
  */
 export interface BulkActions<out A, out R> {
   /**
-   * Retries the jobs that match, as `retry` does, in the order in which they ended or are due. They keep their priorities.
-   * The filter must name states: `delayed`, `completed`, `dead` or `cancelled`. `{ state: "delayed", error: true }`
-   * runs all failing jobs now.
+   * Retries the jobs that match, as `retry` does, in the order in which they ended or are due. They keep their
+   * priorities. The filter must name states: `delayed`, `completed`, `dead` or `cancelled`.
+   * `{ state: "delayed", error: true }` runs all failing jobs now.
    *
    * `{ flow: id }` retries the dead and cancelled jobs of a flow, so that each parent waits for its children again.
    *
@@ -80,8 +84,9 @@ export interface BulkActions<out A, out R> {
     options?: BulkOptions<E, R2>
   ) => Effect.Effect<number, E | StoreError, R | R2>
   /**
-   * Cancels the jobs that match and are not done, as `cancel` does, the newest first. If two jobs share an id, it cancels
-   * only those that match. A job that moves from one state to another meanwhile may be missed, unless the queue is paused.
+   * Cancels the jobs that match and are not done, as `cancel` does, the newest first. If two jobs share an id, it
+   * cancels only those that match. A job that moves from one state to another meanwhile may be missed, unless the queue
+   * is paused.
    *
    * `{ flow: id }` cancels a job and all below it. A child goes on if a job outside the flow still waits for it.
    *

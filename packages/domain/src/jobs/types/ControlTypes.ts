@@ -8,7 +8,9 @@ import { type GroupCounts, Rate } from "./JobSchemas.ts"
 
 const Max = Schema.Int.check(Schema.isGreaterThan(0))
 
-/** What was set for a queue while it runs. A limit that is missing comes from the options of `make`. `null` is no limit. */
+/**
+ * What was set for a queue while it runs. A limit that is missing comes from the options of `make`. `null` is no limit.
+ */
 export const Controls = Schema.Struct({
   isPaused: Schema.Boolean,
   /** When the pause that `hold` has begun ends, in milliseconds since 1970. */
@@ -55,8 +57,8 @@ export interface QueueControls<out R> {
    */
   readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
   /**
-   * Replaces all limits that were set before. For one that you leave out, the option of `make` counts again. Active jobs go
-   * on if they are more than `maxActive`. Fails (`InvalidInput`) unless the numbers are whole and at least 1.
+   * Replaces all limits that were set before. For one that you leave out, the option of `make` counts again. Active
+   * jobs go on if they are more than `maxActive`. Fails (`InvalidInput`) unless the numbers are whole and at least 1.
    *
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write. A rate limit adds 1 read and 1 range deletion.
@@ -77,8 +79,8 @@ export interface QueueControls<out R> {
  *
  * A group has `concurrency` *slots*. A job has one from when it is its turn until it is done.
  *
- * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and `delayed`
- * during a hold or at the rate limit.
+ * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and
+ * `delayed` during a hold or at the rate limit.
  *
  * - Errors: those of `DJobs`. `InvalidInput` or `LimitExceeded` for a key that `add` would refuse.
  * - Conflicts: changes of the group's controls, and of the jobs that have one of its slots.

@@ -1,4 +1,6 @@
-/** The Schemas of what a job queue shows of its jobs. Servers, clients, the command line and the web page share them. */
+/**
+ * The Schemas of what a job queue shows of its jobs. Servers, clients, the command line and the web page share them.
+ */
 import * as Schema from "effect/Schema"
 
 export const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", "cancelled"] as const

@@ -137,7 +137,10 @@ export interface Failure<out F = unknown> {
  */
 export type JobEvent = typeof JobSchemas.JobEvent.Type
 
-/** The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process lost its lease. */
+/**
+ * The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process
+ * lost its lease.
+ */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
   message: Schema.String,
   id: Schema.String
@@ -161,7 +164,10 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
   readonly name: string | undefined
   /** How often a handler has started, including this run. */
   readonly attempts: number
-  /** If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each attempt. */
+  /**
+   * If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each
+   * attempt.
+   */
   readonly scheduledMillis: number | undefined
   /**
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
@@ -239,8 +245,8 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    */
   saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, JobLost | StoreError, R>
   /**
-   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while the
-   * job does. It writes nothing, so many transactions of one handler can run at the same time.
+   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while
+   * the job does. It writes nothing, so many transactions of one handler can run at the same time.
    *
    * - Conflicts: changes of this job, such as a cancel or a checkpoint.
    * - Cost: 1 read.
@@ -273,7 +279,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
      * Adds a job and returns its id.
      *
      * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
-     * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
+     * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a
+     *   group and children.
      *
      * @example
      * ```ts run
@@ -311,19 +318,21 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
   /**
-   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and children in
-   * one round trip, and up to two more if such jobs wait or run. They must fit into one transaction (`LimitExceeded`).
+   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and
+   * children in one round trip, and up to two more if such jobs wait or run. They must fit into one transaction
+   * (`LimitExceeded`).
    *
    * - Conflicts: as `add`, for each job.
    * - Cost: as `add` for each job, in one commit.
    */
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
-   * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
-   * exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
+   * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The
+   * job exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
    * `add`. Each run of the statement adds a job. See docs/guide/sql.md.
    *
-   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of `PostgresBackend`.
+   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of
+   *   `PostgresBackend`.
    * - Conflicts: none, also for the statement.
    * - Cost: no round trip, once the Schema is registered. The statement makes one insert, and notifies an idle worker.
    */
@@ -438,11 +447,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
-   * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same order.
-   * If the call fails, or returns another number of outcomes, each of its jobs has failed.
+   * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same
+   * order. If the call fails, or returns another number of outcomes, each of its jobs has failed.
    *
-   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout` of
-   * its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
+   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout`
+   * of its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
    *
    * - Errors: `InvalidInput` for a `size` above 1,000.
    * - Conflicts: as `worker`.
@@ -510,16 +519,17 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
    * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
-   * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4 MiB,
-   * so go on until a page is empty.
+   * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4
+   * MiB, so go on until a page is empty.
    *
-   * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes its
-   * state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the job is
-   * listed as `unreadable`.
+   * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes
+   * its state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the
+   * job is listed as `unreadable`.
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
-   * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't match.
+   * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't
+   *   match.
    *
    * @example
    * ```ts run
@@ -550,9 +560,9 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly failures: (id: string) => Effect.Effect<ReadonlyArray<Failure<F>>, StoreError, R>
   /**
-   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`. Emits a
-   * `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes them. They tell
-   * the outcome of each transaction, not its steps.
+   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`.
+   * Emits a `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes
+   * them. They tell the outcome of each transaction, not its steps.
    *
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
@@ -577,8 +587,9 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,
    * pass its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read.
    *
-   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has up
-   * to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is empty.
+   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has
+   * up to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is
+   * empty.
    *
    * - Conflicts: children of `parent` that end.
    * - Cost: 2 ranges in a few round trips.
@@ -666,8 +677,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **A checkpoint** stays, so the job goes on from there. A completed job has none, and begins anew.
    *
-   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
-   * exist. **A schedule** adds a job now, and keeps its next time.
+   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that
+   * does not exist. **A schedule** adds a job now, and keeps its next time.
    *
    * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and
    * causes no further run. To get one more run in any case, `add` a job with the same id.

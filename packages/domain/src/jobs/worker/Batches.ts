@@ -2,9 +2,9 @@
  * Implements `batchWorker`: runs many jobs in one call of a handler. Clients of a server use this too, so it imports
  * nothing of the engine.
  *
- * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the ends
- * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
- * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
+ * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the
+ * ends of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has
+ * ended, because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
  *
  * The queue's pause, its limits and the job's deadline were checked when the job was taken. But the job may then wait
  * for its call. So each job that waits is *rechecked* (`recheckBeforeStart.ts`), twice. The first recheck comes soon

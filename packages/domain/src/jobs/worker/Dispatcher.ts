@@ -442,8 +442,8 @@ export class Dispatcher<A, B> {
   }
 
   private idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
-    // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next round
-    // reports it.
+    // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next
+    // round reports it.
     const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
     const fiber = (this.waiter = this.fork(ended))
     const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())

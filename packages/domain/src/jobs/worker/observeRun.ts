@@ -88,7 +88,9 @@ export type OnEnd = (
   cause: Cause.Cause<unknown> | undefined
 ) => void
 
-/** Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice. */
+/**
+ * Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice.
+ */
 export const HasAdvice: unique symbol = Symbol.for("@weft/domain/HasAdvice")
 
 export class RunObserver {
@@ -103,8 +105,8 @@ export class RunObserver {
   }
 
   /**
-   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
-   * (`isPostponed`).
+   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its
+   * job off (`isPostponed`).
    */
   observe<A, E, R>(
     run: ObservedRun,

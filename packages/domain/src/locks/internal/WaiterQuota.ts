@@ -48,7 +48,9 @@ export interface WaitingProcess {
 export interface Admission<Id> {
   /** Counts the request, unless that needs a commit. Returns whether the request is counted. */
   readonly tryAdmit: () => boolean
-  /** Counts the request, and lets the reservation grow if necessary. Fails with `Overloaded` if the limit is reached. */
+  /**
+   * Counts the request, and lets the reservation grow if necessary. Fails with `Overloaded` if the limit is reached.
+   */
   readonly admit: Effect.Effect<void, StoreError, Id>
 }
 
@@ -61,7 +63,7 @@ export const withinQuota = <A, E, Id>(
   Effect.withFiber((fiber) =>
     fiber.getRef(OfClient) === undefined
       ? counted(queue, process, wait)
-      : // A server reserves for all its clients together. With a block for each, only 256 of them could wait.
+      : // A server reserves for all its clients under its own session. With a block per client, only 256 could wait.
         Effect.flatMap(Effect.provideService(Sessions.current(queue.store), OfClient, undefined), (session) =>
           counted(queue, { engine: process.engine, session }, wait)
         )

@@ -56,8 +56,8 @@ export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number
 }
 
 /**
- * Makes a request. Also returns whether it is granted by this commit, if `conflictRanges` are given. Returns `undefined`
- * if the session has ended.
+ * Makes a request. Also returns whether it is granted by this commit, if `conflictRanges` are given. Returns
+ * `undefined` if the session has ended.
  */
 export const request = (
   tx: TxView,
@@ -116,7 +116,9 @@ export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMo
   return Rules.latestBlocker(ticketsIn(tx, prefixOf), nodes, stamp)
 }
 
-/** [7] Returns the earlier tickets that conflict with a request, or `undefined` if its record is gone. Costs one trip. */
+/**
+ * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its record is gone. Costs one trip.
+ */
 export const ticketsAhead = (
   tx: TxView,
   recordKey: Key,
@@ -204,8 +206,8 @@ export const conflictingTicketRanges = (
 const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
 
 /**
- * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one per
- * range for the records.
+ * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one
+ * per range for the records.
  */
 export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>): Generator<StoredRequest | undefined> {
   tx.prefetch([], ranges)

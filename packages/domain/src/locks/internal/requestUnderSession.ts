@@ -174,7 +174,8 @@ export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
- * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible region.
+ * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible
+ * region.
  */
 export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,

@@ -1,10 +1,10 @@
 /**
- * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and tagged
- * unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
+ * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and
+ * tagged unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
  *
  * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
- * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is wrong.
- * `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
+ * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is
+ * wrong. `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
  *
  * A value has a *cached form*, which stays beside its bytes or replaces them: a validated copy of its encoded side. The
  * readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its own copy of the
@@ -77,7 +77,9 @@ export class FastCodec implements LateEncoder {
     }
   }
 
-  /** Decodes and validates the bytes of a value, and caches the result in the value. Returns `undefined` if it declines. */
+  /**
+   * Decodes and validates the bytes of a value, and caches the result in the value. Returns `undefined` if it declines.
+   */
   decode(value: Value): unknown {
     const { bytes } = value
     try {

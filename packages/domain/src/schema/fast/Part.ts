@@ -48,11 +48,15 @@ export interface Part {
   readonly copy: (input: unknown) => unknown
   /** Writes a cached form, without its size. Runs no code of the application, so all calls can share one buffer. */
   readonly write: (writer: Writer, cached: any, table?: RowTable) => void
-  /** Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored. */
+  /**
+   * Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored.
+   */
   readonly read: (reader: Reader, end: number, table?: RowTable) => unknown
   /** Runs the part's own checks on a cached form that was read, and returns that form. */
   readonly validate: (cached: any) => unknown
-  /** Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it. */
+  /**
+   * Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it.
+   */
   readonly handOut: ((cached: any) => unknown) | undefined
 }
 
@@ -93,7 +97,9 @@ export const checksOf = (ast: SchemaAST.AST): ((value: unknown) => boolean) | un
   }
 }
 
-/** Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form. */
+/**
+ * Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form.
+ */
 export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
   const passes = checksOf(ast)
   if (passes === undefined) return part

@@ -76,8 +76,8 @@ const optionPart = (part: Part): Part =>
   })
 
 /**
- * Returns the part of a class, or of a date or an option that is stored as something else, such as `DateFromString`. Its
- * cached form is that of the encoded side, so the transformation and the node's checks run for each reader.
+ * Returns the part of a class, or of a date or an option that is stored as something else, such as `DateFromString`.
+ * Its cached form is that of the encoded side, so the transformation and the node's checks run for each reader.
  */
 export const transformedPart = (ast: SchemaAST.Declaration, position: Position, partOf: PartOf): Part => {
   const [{ to, transformation }, ...further] = ast.encoding!

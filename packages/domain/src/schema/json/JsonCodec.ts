@@ -2,8 +2,8 @@
  * Converts values to JSON and back without changing them. Use it wherever a value passes through JSON.
  *
  * `Schema.toCodecJson` writes bigints, bytes and dates as strings, and `undefined` as `null`. In a union, the first
- * member that fits then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that would be
- * ambiguous. There it adds a mark that names the member: `{"$weft":"bigint","value":"7"}`.
+ * member that fits then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that would
+ * be ambiguous. There it adds a mark that names the member: `{"$weft":"bigint","value":"7"}`.
  *
  * It does so by rewriting the Schema. Effect still validates, converts and words the errors.
  */
@@ -29,15 +29,15 @@ export type JsonCodec<S extends Schema.Constraint> = Schema.Codec<
 >
 
 /**
- * Returns the JSON codec of a Schema. What it encodes survives `JSON.stringify`, and decodes to an equal value. Encoding
- * fails with `SchemaError` for a value that has no JSON, such as a function where the Schema is `Unknown`.
+ * Returns the JSON codec of a Schema. What it encodes survives `JSON.stringify`, and decodes to an equal value.
+ * Encoding fails with `SchemaError` for a value that has no JSON, such as a function where the Schema is `Unknown`.
  */
 export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forText)
 
 /**
- * Like `of`, for JSON that is stored without its Schema. It also marks bigints, dates and the like outside of unions. So
- * the JSON keeps its meaning when the Schema gains a member. JSON with secrets gets a label that says where they are, so
- * that tools can hide them. Any Schema reads it with and without that label.
+ * Like `of`, for JSON that is stored without its Schema. It also marks bigints, dates and the like outside of unions.
+ * So the JSON keeps its meaning when the Schema gains a member. JSON with secrets gets a label that says where they
+ * are, so that tools can hide them. Any Schema reads it with and without that label.
  */
 export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => {
   const secretsIn = secretsOf(schema)
@@ -49,8 +49,8 @@ export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => 
 }
 
 /**
- * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever process
- * reads it. This reads it in UTC, as `DateTime` does.
+ * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever
+ * process reads it. This reads it in UTC, as `DateTime` does.
  */
 export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
 

@@ -30,8 +30,8 @@ export const markForm: Form = { type: "object", fields: new Map([markKey, "value
 /** The forms of the JSON of a Schema. */
 export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {
   const forms = formsOfJson(SchemaAST.toEncoded(Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast), new Set())
-  // If two forms have the same type, the Schema contains a union whose members may get marks. Its JSON can then also
-  // look like a mark.
+  // If two forms have the same type, such as two kinds of string, the Schema contains a union whose members may get
+  // marks. Its JSON can then also look like a mark, so that form is added.
   const mayHaveMarks = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
   return mayHaveMarks && forms.some(({ type }) => type !== "object") ? [...forms, markForm] : forms
 }

@@ -9,7 +9,8 @@
  * - Each commit checks that the fence has not changed since the process has read it.
  * - The process passes on no reply from an epoch in which it has not read the fence.
  *
- * To an engine, a move then looks like a new epoch. A call that names the fence is a mover's, and passes as it is.
+ * To an engine, a move then looks like a new epoch. A call that names the fence itself comes from a mover, and is
+ * passed on unchanged.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -47,7 +48,10 @@ const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
 
 const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
 
-/** What differs from place to place. `capabilities` may have getters. */
+/**
+ * Returns the members of a backend that differ from place to place. `capabilities` may have getters, so it is copied by
+ * its property descriptors.
+ */
 const membersOf = ({ capabilities, external, hasWriterLease, inbox }: Service, movedTo?: string) => ({
   capabilities: Object.defineProperties({} as Capabilities, {
     ...Object.getOwnPropertyDescriptors(capabilities),
@@ -94,8 +98,8 @@ class Forwarding {
   readonly first: Service
   private readonly where: Whereabouts
   /**
-   * Clients of this process that a move has stopped. Their commits can only be in places that this process has been to,
-   * so `outcome` need not look for others.
+   * The client ids of this process's commits that a move has rejected. The commits of these clients can only be in
+   * places that this process has been to. So for them, `outcome` need not look for moves that it has missed.
    */
   private readonly ownClients = new Set<string>()
 
@@ -103,7 +107,8 @@ class Forwarding {
     this.first = first
     const where = (this.where = new Whereabouts(first, scope, context, () => {
       Object.assign(this.backend, membersOf(where.place.backend, where.away?.name))
-      // Engines still report to the log of an earlier place, which may be up while the store is down, or the reverse.
+      // Engines go on reporting outages to the log of the earlier place. That log must probe the place where the store
+      // is now, because one of the two may be up while the other is down.
       const log = backendLogs.get(where.place.origin?.place.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
     }))
@@ -120,14 +125,15 @@ class Forwarding {
     }
   }
 
-  /** Callers may keep the effect and run it again, so it looks for the place each time. */
+  /** Reads from the current place. Callers may keep the effect and run it again, so it looks up the place each time. */
   private readonly read: Service["read"] = (request) =>
     Effect.suspend(() => {
       const { place } = this.where
       const read = place.readableAt < 0 ? readWithFence(place, request) : place.backend.read(request)
       return Effect.flatMap(read, (reply) => {
         if (place.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
-        // The store may have left and come back since the reply, so the reply is of no use either way.
+        // The reply is from an epoch in which the fence was not read. Even if the store turns out to be here now, it
+        // may have been away when the reply was made. So the read is repeated in any case.
         return Effect.andThen(this.untilReadable, this.read(request))
       })
     })
@@ -148,8 +154,9 @@ class Forwarding {
   }
 
   /**
-   * Waits out a move that has made the store reject requests, and answers these with `TooOld`. Their transactions then run
-   * again. An engine that has sent a request before asks for its outcome first.
+   * Handles the replies that are rejections because of a move. It waits until the move is over, and replaces these
+   * replies by `TooOld`, which makes their transactions run again. If an engine has sent such a request before, it
+   * first asks for its outcome.
    */
   private afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
     const isDueToMove = replies.map((reply, i) => {
@@ -164,7 +171,8 @@ class Forwarding {
       const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.place.readableAt, 0), versionWatermark: 0 }
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
-    // An error would say that nothing was applied. The next attempts wait instead.
+    // The wait below may fail, and an error would tell the engine that nothing was applied. So if some requests have
+    // committed, this answers at once, and the next attempts of the others wait instead.
     if (replies.some(isCommitted)) return answers
     return Effect.andThen(
       where.lookUntil((found) => found === "open" && where.place.readableAt >= last.version),
@@ -173,14 +181,16 @@ class Forwarding {
   }
 
   /**
-   * Ids stay in the place that has got them, and a place answers `Rejected` for what another has committed. So this asks
-   * each place in which the store was since the id was made. If this process has not been to one, it can't tell.
+   * Returns the outcome of a commit. Outcomes don't move with the store, and a place answers `Rejected` for an id that
+   * another place has committed. So this asks each place in which the store has been since the id was made. If this
+   * process has not been to one of them, the answer is `Forgotten`.
    */
   private outcome(id: AskedId, place: Place): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { minEpoch = 0 } = id
       const followed = new Set<Key>()
-      // A place may be a server, which need not answer for the time before the store came there.
+      // Each place is asked only about the time since the store came there. It may be a server, which need not answer
+      // for the time before.
       const ask = (at: Place) => at.backend.outcome({ ...id, minEpoch: Math.max(minEpoch, at.firstEpoch) })
       let outcome = yield* ask(place)
       for (let at = place; at.origin && minEpoch < at.firstEpoch && !isCommitted(outcome); at = at.origin.place) {
@@ -189,7 +199,8 @@ class Forwarding {
         followed.add(arrivalKey(at.origin.mover))
       }
       if (isCommitted(outcome) || this.ownClients.has(id.client)) return outcome
-      // The id may be that of another process, which has followed a move that this one has not noticed.
+      // The id may be that of another process, which has followed a move that this process has not noticed. Each move
+      // leaves an *arrival* cell in the store, so these tell whether a place was left out.
       const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
       if (this.where.place !== place) return yield* this.outcome(id, this.where.place)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
@@ -197,6 +208,7 @@ class Forwarding {
     })
   }
 
+  /** Streams the changes of the current place. After a move, it goes on in the new place from where it was. */
   private readonly changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
       const { place } = this.where
@@ -224,7 +236,11 @@ const readWithFence = (place: Place, request: ReadRequest) =>
     return { ...reply, cells: reply.cells.slice(0, -1) }
   })
 
-/** The cache of a file reads from the file, so it may reach a new epoch before any reply does. */
+/**
+ * Returns a read cache that stands for that of the current place. It counts as empty in an epoch in which the fence was
+ * not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before any reply
+ * does.
+ */
 const readCacheOf = (where: Whereabouts): ReadCache => {
   const cache = () => where.place.backend.readCache
   return {
@@ -247,7 +263,10 @@ const forwardings = /* @__PURE__ */ descriptionsOf<Forwarding>("backend's forwar
 export const isInMemory = ({ capabilities, sync }: Service): boolean =>
   sync !== undefined || capabilities.isEphemeral === true
 
-/** Returns a backend that follows its store, or `backend` if that needs nothing. Later places close with the scope. */
+/**
+ * Returns a backend that follows its store when that moves. Returns `backend` itself if it follows moves already, or
+ * can't move. The places that it opens later close with the scope.
+ */
 export const forwarding = Effect.fnUntraced(function* (backend: Service) {
   if (backend.capabilities.followsMoves === true || isInMemory(backend)) return backend
   const made = new Forwarding(backend, yield* Scope.fork(yield* Effect.scope), yield* Effect.context<never>())
@@ -257,7 +276,7 @@ export const forwarding = Effect.fnUntraced(function* (backend: Service) {
 /** Returns the backend at the address of this process, wherever the store is now. */
 export const firstPlaceOf = (backend: Service): Service => forwardings.get(backend)?.first ?? backend
 
-/** Fences a request that `send` takes to the store past `backend.commit`. */
+/** Adds the check of the fence to a request that does not go through `backend.commit`, and sends it by `send`. */
 export const sendFenced = <E>(
   backend: Service,
   request: CommitRequest,

@@ -30,29 +30,34 @@ import { DirectWriter } from "./DirectWriter.ts"
 import { placeOf, reportLostCommits } from "./identityCells.ts"
 import { Places } from "./Places.ts"
 
-/** How long a call waits for a mover, in milliseconds. A mover that lives lifts its fence earlier. */
+/** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers go on sooner than that. */
 const maxWaitMillis = 15_000
 
-/** Time between two reads of a fence that stands, and between two tries to open a target, in milliseconds. */
+/**
+ * In milliseconds: the time between two reads of the fence while a call waits, and between two tries to open a target.
+ */
 const pollMillis = 25
 const reopenMillis = 1_000
 
-/** How long a process that ends tries to withdraw its objection, in milliseconds. */
+/** How long a process that ends tries to withdraw its objection to a move (`answerRollCall`), in milliseconds. */
 const withdrawMillis = 1_000
 
 /** One backend in which the store is or was. */
 export class Place {
   readonly backend: Backend["Service"]
-  /** From where this process came, and which mover has brought the store here at which version. */
+  /**
+   * Set if this process has followed a move to this place: the place before, the mover, and the version at which the
+   * store arrived here.
+   */
   readonly origin: { readonly place: Place; readonly mover: string; readonly arrivedAt: Version } | undefined
   /**
-   * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place, so
-   * all reads in the epoch of this version are current.
+   * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place,
+   * so all reads in the epoch of this version are current.
    */
   readableAt: Version = -1
   /** The condition that the fence has not changed since it was last seen to allow writes. */
   check: ReadCheck = { key: Cells.fence, version: 0 }
-  /** The last loss that the backend has told of. */
+  /** The last loss of commits that the backend has reported. */
   loss: LostCommits | undefined
 
   constructor(backend: Backend["Service"], origin?: Place["origin"]) {
@@ -61,7 +66,10 @@ export class Place {
     this.loss = placeOf(backend).loss
   }
 
-  /** Returns the loss since `readableAt`, if the backend has noticed one, or a restore has replaced the data. */
+  /**
+   * Returns a loss of commits that is new since the last look: one that the backend has noticed, or a restore that has
+   * replaced the data. `filled` is the store's record of the last move or restore into this place.
+   */
   takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
     const { loss } = placeOf(this.backend)
     if (loss !== this.loss) return (this.loss = loss)
@@ -74,7 +82,10 @@ export class Place {
     return epochOf(this.origin?.arrivedAt ?? 0)
   }
 
-  /** An earlier epoch does not count, because the store may have been away then, and have come back. */
+  /**
+   * Whether a reply at `version` can be trusted: it is from the very epoch in which the store was seen to be here. An
+   * earlier epoch is not enough, because the store may have been in another place then, and have moved back since.
+   */
   isReadable(version: Version): boolean {
     return epochOf(version) === epochOf(this.readableAt)
   }
@@ -86,7 +97,10 @@ export class Place {
  */
 type Found = "open" | "fenced" | "moved"
 
-/** Before the handover, calls still succeed, and the new place would refuse a process that restarts there. */
+/**
+ * Makes the error for a process that can't open the target. Until the store has been handed over, calls still succeed,
+ * and the target would refuse a process that restarts with its address. So the advice differs.
+ */
 const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
   unavailable(
     state !== "moved"
@@ -104,7 +118,10 @@ const moverIsGone = (): StoreError =>
 
 export class Whereabouts {
   place: Place
-  /** Unless the store is at the address of this process: the mover that has taken it from there, and where it is now. */
+  /**
+   * Set while the store is not at the address that this process was configured with. `mover` has taken it away from
+   * that address, and `name` is where it is now.
+   */
   away: { readonly mover: string; readonly name: string } | undefined
   private readonly scope: Scope.Scope
   private readonly context: Context.Context<never>
@@ -138,7 +155,10 @@ export class Whereabouts {
     })
   }
 
-  /** A look has a fiber of its own. Otherwise callers with short time limits would never finish opening the target. */
+  /**
+   * Starts a look, or returns the one that is running. A look has a fiber of its own. Otherwise, if its callers had
+   * short time limits, it would never finish opening the target.
+   */
   private sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
     if (this.looking !== undefined && this.looking.pollUnsafe() === undefined) return this.looking
     const look = delayMillis === 0 ? this.look : Effect.delay(this.look, delayMillis)
@@ -169,6 +189,8 @@ export class Whereabouts {
       this.target = undefined
       this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
       const { mover } = this.away ?? fence
+      // A move back names the mover whose move it `undoes`. If that is the mover that took the store from this
+      // process's address, the store is at that address again.
       this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
       this.onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
@@ -176,7 +198,11 @@ export class Whereabouts {
     })
   }
 
-  /** Opens the target of a move. A name may be configured wrongly, so the place must have a cell of that very mover. */
+  /**
+   * Opens the target of a move. This process may have a wrong address under the target's name. So the place must prove
+   * that it is the target, by a cell of this very mover: its *arrival* once the move is complete, or its restore marker
+   * before that.
+   */
   private reach(fence: Cells.Fence) {
     return Effect.gen({ self: this }, function* () {
       if (this.target?.mover !== fence.mover) yield* Effect.andThen(this.closeTarget, this.openTarget(fence))
@@ -210,9 +236,9 @@ export class Whereabouts {
   })
 
   /**
-   * The *roll call* is how a mover learns whether all processes can follow. This stores an objection to the move, and
-   * withdraws it when this process has reached the target. The objection precedes the next commit of the process. So
-   * once the mover has seen a heartbeat, it knows that the process has answered.
+   * Answers the *roll call*, by which a mover learns whether all processes can follow. This stores an *objection* to
+   * the move, and withdraws it when this process has opened the target. The objection is written before the next commit
+   * of this process. So once the mover has seen a heartbeat, it knows that the process has answered.
    */
   private answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -229,7 +255,7 @@ export class Whereabouts {
         for (let tries = 1; this.place === place && place.check.version <= fenceVersion; tries++) {
           const reached = yield* Effect.result(this.reach(fence))
           if (reached._tag === "Success") return
-          // The first failure may be a short outage.
+          // The first failure may be a short outage, so only the second is reported.
           if (tries === 2)
             yield* Effect.andThen(Effect.logWarning(reached.failure.message), Effect.ignore(object(true)))
           yield* inBackground(Effect.sleep(reopenMillis))

@@ -16,8 +16,8 @@ import { format } from "../../core/keys/KeyDecode.ts"
 const transactionsPerReport = 256
 
 /**
- * A quiet process would take long to reach that number. So a batch of commits is reported within this time, in
- * milliseconds.
+ * A quiet process would take long to reach `transactionsPerReport`. So a batch of commits is reported within this time
+ * at the latest, in milliseconds.
  */
 const batchReportMillis = 1_000
 
@@ -119,7 +119,7 @@ export class EngineMetrics {
     this.unreportedBatches.push({ requests, millis })
     if (this.isReportScheduled) return this.counted()
     this.report()
-    // A `TestClock` may stand still for ever.
+    // A `TestClock` may stand still for ever, so no timer is used under it. Each batch is then reported at once.
     if (isTestClock(Context.get(this.context, Clock.Clock))) return
     this.isReportScheduled = true
     this.fork(this.reportLater)

@@ -2,12 +2,14 @@
  * Limits how long a caller that is about to end still waits for its store: for the outcome of a commit, a requeue or a
  * release. Each open store and each client has one `Grace`.
  *
- * Finalizers run one after the other, in many fibers. With a timer for each, a silent store would hold a program up for
- * the sum of them. So the waits share the *grace period*, and each ends as soon as one of these has used it up:
+ * Finalizers run one after the other, in many fibers. If each had a timer of its own, a silent store would hold a
+ * program up for the sum of them. So the waits share one *grace period*. A wait ends as soon as any of these three
+ * times reaches that period:
  *
- * - all waits in a row (with no gap of `maxGapMillis` between them), since the store last answered a write;
- * - all waits of one interrupted fiber, which matters if the store is only slow;
- * - all of closing.
+ * - the time of all waits in a *row* since the store last answered a write. Waits are in a row if less than
+ *   `maxGapMillis` lies between them;
+ * - the time of all waits of one interrupted fiber, which matters if the store is only slow;
+ * - the time since the store began to close.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
@@ -84,7 +86,10 @@ export class Grace {
     return this.owner.log.isDown || (this.isInRow() && this.leftMillis(atMillis) <= 0)
   }
 
-  /** Makes closing wait for a fiber that requeues items. No lease would bring these back. */
+  /**
+   * Makes closing wait for a fiber that requeues items. They were taken without a lease, so nothing else would bring
+   * them back.
+   */
   addRequeue<F extends AnyFiber>(fiber: F): F {
     this.requeues.add(fiber)
     fiber.addObserver(() => this.requeues.delete(fiber))
@@ -112,7 +117,10 @@ export class Grace {
     return this.waits > 0 || this.now() - this.lastEndMillis < maxGapMillis
   }
 
-  /** A timer may fire a little early, so less than a millisecond counts as nothing. */
+  /**
+   * Returns how much of the grace period is left. A timer may fire a little early, so less than a millisecond counts as
+   * nothing.
+   */
   private leftMillis(atMillis = this.now()): number {
     const sinceMillis = Math.min(this.silentSinceMillis, this.closingSinceMillis)
     return this.owner.graceMillis - Math.ceil(atMillis - sinceMillis)

@@ -34,30 +34,32 @@ export interface EngineOptions {
   /** After a conflict on a key, how long a transaction may hold the key while others wait for it. Default 5. */
   readonly keyHoldMillis: number
   /**
-   * How long an interrupted or timed-out caller still waits for the store, for its commit and all its releases together.
-   * Closing the store waits as long. Default 5,000.
+   * How long an interrupted or timed-out caller still waits for the store, for its commit and all its releases
+   * together. Closing the store waits as long. Default 5,000.
    */
   readonly commitGraceMillis: number
   /**
-   * How long one transaction may have priority, in all its attempts together. Writers of what it has read wait meanwhile, in
-   * all processes. If it still has a conflict after that time, it fails with `LimitExceeded`. Default 10,000.
+   * How long one transaction may have priority, in all its attempts together. Writers of what it has read wait
+   * meanwhile, in all processes. If it still has a conflict after that time, it fails with `LimitExceeded`. Default
+   * 10,000.
    */
   readonly maxPriorityMillis: number
   /**
-   * How long another process may have priority without renewing it, by this process's clock. It also gets the time of two of
-   * its commits. Default 1,000.
+   * How long another process may have priority without renewing it, by this process's clock. The time that two commits
+   * of that process take is added. Default 1,000.
    */
   readonly priorityLeaseMillis: number
   /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
   readonly maxQueuedRequests: number
   /**
-   * How much memory the open snapshots of this process may keep together, for cells that others have replaced since. Beyond
-   * it, the oldest transaction, stream or export fails with `LimitExceeded`. Default 268,435,456 (256 MiB).
+   * How much memory the open snapshots of this process may keep together, for cells that others have replaced since.
+   * Beyond it, the oldest transaction, stream or export fails with `LimitExceeded`. Default 268,435,456 (256 MiB).
    */
   readonly maxSnapshotBytes: number
   /**
    * How often this process writes the figures of its named transactions and its jobs to the store, for the web page. 0
-   * switches that off. Default: the variable `WEFT_REPORT_MILLIS`, or else 10,000. With a `TestClock`, the default is 0.
+   * switches that off. Default: the variable `WEFT_REPORT_MILLIS`, or else 10,000. With a `TestClock`, the default is
+   * 0.
    */
   readonly reportMillis: number | undefined
 }
@@ -143,7 +145,7 @@ export class StoreClient {
   opened: WeakSet<object> = new WeakSet()
   /** The highest epoch that the store has reported, or -1. */
   epoch = -1
-  /** Each value that `epoch` has had, with the last sequence before it. */
+  /** Each value that `epoch` has had, with the sequence of the last commit id that was made before it. */
   private readonly epochs: Array<readonly [epoch: number, sequence: number]> = []
   /** Completed and replaced when `epoch` rises. */
   private epochRisen: Deferred.Deferred<void> = Deferred.makeUnsafe()
@@ -194,7 +196,10 @@ export class StoreClient {
     return storeMillis(this.backend.capabilities, clock)
   }
 
-  /** Returns another number at each call. For ids: a counter in a handle or a module would repeat those of another. */
+  /**
+   * Returns another number at each call, for making ids. A counter in a handle or a module would not do, because a
+   * second handle, or a second copy of Weft, would repeat its numbers.
+   */
   uniqueNumber(): number {
     return this.nextNumber++
   }
@@ -286,11 +291,12 @@ export class StoreClient {
 
   /** Called after a commit of this engine took effect at `version`. */
   recordCommit(version: Version): void {
+    // A gap in the versions means that another engine has committed in between.
     if (version > this.lastVersion + 1) {
       this.foreignVersion = version - 1
       this.onForeignCommit?.()
     }
-    // A batch may have passed an earlier one.
+    // The store may have applied a later batch before an earlier one, so `version` may be lower than the last.
     if (version > this.lastVersion) this.lastVersion = version
   }
 

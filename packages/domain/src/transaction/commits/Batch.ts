@@ -26,8 +26,8 @@ const firstResendMillis = 2
 const maxResendMillis = 250
 
 /**
- * No batch is sent beside one with more bytes of writes: 1 MiB. It would only wait for these bytes, and many large
- * batches together could exceed the limits of a server.
+ * While a batch with more than this many bytes of writes (1 MiB) is in flight, no further batch is sent. It would only
+ * wait behind these bytes, and many large batches together could exceed the limits of a server.
  */
 const maxSharingBytes = 1024 * 1024
 
@@ -40,7 +40,9 @@ export class Batch {
   readonly knownVersion: Version
   /** Whether all further commits wait until the outcomes of this batch are recorded. */
   blocksQueue: boolean
-  /** One for each commit. They may arrive before those of an earlier batch. */
+  /**
+   * The answers, one for each commit, once they have arrived. They are kept here until all earlier batches have theirs.
+   */
   answers: ReadonlyArray<Answer> | undefined = undefined
   private footprintIfMade: BatchFootprint | undefined
 
@@ -83,9 +85,9 @@ export class Batch {
   }
 
   /**
-   * For a batch that was sent more than once, a reply may reject only this copy of a request, and the first copy may have
-   * taken effect. So this asks the store for the outcome of each such request. That is usual after a failover, when a call
-   * may well fail again. So it repeats the question while there is time.
+   * Checks the replies to a batch that was sent more than once. A reply may reject only this copy of a request,
+   * although the first copy has taken effect. So this asks the store for the outcome of each such request. This usually
+   * happens after a failover, when the question may well fail, too. So it is repeated while there is time.
    */
   private confirmed(
     engine: StoreClient,
@@ -113,8 +115,8 @@ export class Batch {
 const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
 
 /**
- * Stands for the reply to each commit of a batch that the store has refused when it was sent again. The first copy of
- * the batch may have taken effect. `TooOld` makes the batch ask for each outcome.
+ * A made-up reply for each commit of a batch that the store has refused as a whole when it was sent again. The first
+ * copy of the batch may have taken effect. `TooOld` is used because it makes `confirmed` ask for each outcome.
  */
 const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 

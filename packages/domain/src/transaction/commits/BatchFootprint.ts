@@ -5,8 +5,8 @@
  * The store may apply such batches in either order: they may travel on different connections, or one may be sent again.
  * So neither batch may read or write what the other one writes. There are two exceptions, for writes that conflict with
  * nothing and leave the result to the store:
- * - Additions may pass additions. The sum is the same.
- * - Appends and takes may pass each other. No transaction sees their keys before their outcome.
+ * - Two additions to one counter may be applied in either order. The sum is the same.
+ * - So may appends and takes. No transaction sees their keys before their outcome.
  */
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -14,7 +14,10 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
-/** Each range is compared with each key of the other batch. So a set with more ranges than this covers all keys. */
+/**
+ * Each range is compared with each key of the other batch, which is slow for many ranges. So a `KeySet` with more
+ * ranges than this is treated as if it covered all keys.
+ */
 const maxRanges = 64
 
 /** The keys of [start, end) that end with `suffix`. */

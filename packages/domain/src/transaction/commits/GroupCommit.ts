@@ -1,5 +1,6 @@
 /**
- * Sends commits to stores that answer asynchronously, many in one batch. docs/internals/COMMITS.md has the whole picture.
+ * Sends commits to stores that answer asynchronously, many in one batch. docs/internals/COMMITS.md has the whole
+ * picture.
  *
  * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
  *   new commit, so `enqueue` rejects it at once. It is never sent, and no transaction sees its writes.
@@ -9,7 +10,8 @@
  *   sent has its outcome, all earlier commits have theirs.
  * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
  *   recorded before any transaction is notified.
- * - After a defect, such as a broken invariant, later commits could have wrong conditions. So the engine stops (`stop`).
+ * - After a defect, such as a broken invariant, later commits could have wrong conditions. So the engine stops
+ *   (`stop`).
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -49,19 +51,20 @@ import { UnknownOutcomes } from "./UnknownOutcomes.ts"
 const overloadBackoffMillis = 50
 
 /**
- * The *company* is the number of commits that are usually open at the same time (`Calls.company`). A batch is *halved*
- * if it is sent as soon as half of the company is queued (`isComplete`). Such a half must have at least so many
- * commits.
+ * The *company* is the number of commits that are usually open at the same time (`Calls.company`). A batch may be
+ * *halved*: sent as soon as half of the company is queued, so that the store works on it while this process makes the
+ * other half (`isComplete`). Such a half must have at least this many commits.
  */
 const minHalfLength = 4
 
-/** If a batch has depended on one in flight, the next so many batches are not halved. */
+/** If a batch had to wait because it depended on one in flight, this many batches after it are not halved. */
 const wholeBatches = 256
 
 /**
- * A file syncs on the event loop, and Node accepts only one connection in each iteration. With a sync in each one, requests on
- * new connections would never share one. So if batches take longer than `slowSyncMillis`, the queue waits until so many
- * iterations have brought no commit. Idle ones take a few microseconds each.
+ * The file store syncs on the event loop, and Node accepts only one new connection in each iteration of that loop. If
+ * each iteration had a sync, requests that arrive on new connections would never share one. So if batches take longer
+ * than `slowSyncMillis`, the queue is sent only after this many iterations in a row have brought no commit. An idle
+ * iteration takes a few microseconds.
  */
 const quietIterations = 24
 const slowSyncMillis = 1
@@ -112,7 +115,8 @@ export class GroupCommit {
 
   /**
    * Queues the commit of an attempt. Without writes, it only checks that what the attempt read is still valid. Returns
-   * the conflict instead if an earlier commit has overwritten one of the reads. The caller must then call `flush`.
+   * the conflict instead if an earlier commit has overwritten one of the reads. After queuing a commit, the caller must
+   * call `flush`.
    */
   enqueue(attempt: Attempt, writes: ReadonlyArray<Write>, atMillis: number): PendingCommit | Abort {
     const { speculativeReads } = this
@@ -168,8 +172,9 @@ export class GroupCommit {
   }
 
   /**
-   * Waits until the speculative state has reached a version. It knows nothing of a commit that took effect without a
-   * reply, and the store does not check what a transaction has only peeked at.
+   * Waits until the state that speculative reads see has reached a version. Call this after learning that a commit
+   * without a reply has taken effect. That state knows nothing of such a commit. A transaction that only peeks would
+   * miss its writes, and the store would not notice, because it does not check peeks.
    */
   catchUp(version: Version): Effect.Effect<void> {
     return Effect.suspend(() => {
@@ -289,9 +294,12 @@ export class GroupCommit {
   }
 
   /**
-   * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
-   * this process would wait for each other. But a second batch only pays if it needs no sync, need not wait for the first,
-   * and no other process keeps the store busy.
+   * Whether the queue has all the commits that are worth waiting for, so that it should be sent at once. That is so for
+   * the commit of a caller that is usually alone.
+   *
+   * It is also so if half of the usual company is queued. If all callers shared one batch, the store and this process
+   * would take turns in being idle. But a second batch only pays if it needs no sync, need not wait for the first, and
+   * no other process keeps the store busy.
    */
   private get isComplete(): boolean {
     if (this.gatheringTurns > 0) return false
@@ -304,7 +312,7 @@ export class GroupCommit {
     return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
   }
 
-  /** Sends the batches that no caller sends, as long as the store is open. */
+  /** The fiber that sends the batches which `flush` has not sent at once. Runs as long as the store is open. */
   readonly run: Effect.Effect<void> = Effect.suspend(() => {
     const backOff = Effect.map(Effect.sleep(overloadBackoffMillis), () => void (this.mustBackOff = false))
     const ask = Effect.catch(this.unknownOutcomes.ask, (error) =>
@@ -358,7 +366,10 @@ export class GroupCommit {
     return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
-  /** Iterations are long in a busy process, so this also ends after the time of two batches. */
+  /**
+   * Yields until `quietIterations` iterations in a row have brought no commit. Iterations are long in a busy process,
+   * so this also ends after the time of two batches.
+   */
   private waitWhileAccepting(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
@@ -449,8 +460,9 @@ export class GroupCommit {
    * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
    * outcome.
    *
-   * A store may apply a later batch meanwhile, and then forget this client. If a commit with a newer base made the client
-   * known again, a copy of that batch would look new. So the commits keep their bases, too.
+   * The commits keep their bases, too. The store may apply a later batch meanwhile, and then forget this client. From
+   * then on it refuses the client's requests with old bases, which protects that batch from being applied twice. A
+   * commit with a newer base would make the client known again, and a second copy of that batch would then look new.
    */
   private sendSeparately(whole: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
     const singles = whole.commits.map((pending) => new Batch([pending], whole.knownVersion))
@@ -498,7 +510,10 @@ export class GroupCommit {
     return { commits, requests, refused }
   }
 
-  /** Marks a commit as sent and returns its request, or returns its conflict. `earlier`: the commits before it in its batch. */
+  /**
+   * Marks a commit as sent and returns its request. Returns its conflict instead if it can't succeed any more.
+   * `earlier` has the commits before it in its batch.
+   */
   private requestOf(
     pending: PendingCommit,
     earlier: ReadonlyArray<PendingCommit>,

@@ -3,8 +3,9 @@
  * commits behind. Comparing each of these commits with the read set would be slow, so `SpeculativeReads` looks up the
  * attempt's reads here.
  *
- * The index must answer for every kind of write. Each added job has a take, for example, and many commits fail under
- * contention. If these fell back on the comparison, n concurrent transactions would cost n² steps.
+ * The index must cover every kind of write, and cope with failed commits. Both are common: adding a job includes a
+ * take, for example, and many commits fail under contention. If such cases fell back on comparing each commit, n
+ * concurrent transactions would cost n² steps.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
@@ -18,7 +19,10 @@ type Writers = Array<PendingCommit>
 
 const hasFailed = (pending: PendingCommit): boolean => pending.status === "failed"
 
-/** Once the reply has named the cells that a take has moved, these count instead of its ranges. */
+/**
+ * Whether the ranges of a commit's takes no longer count as written. That is so if the commit has failed, or if its
+ * reply has named the cells that were moved. Those cells count instead.
+ */
 const takesNoRange = (pending: PendingCommit): boolean => hasFailed(pending) || pending.effects !== pending.writes
 
 /**
@@ -36,7 +40,7 @@ class RangeWriters {
   readonly byRange = new RangeMap<Writers>()
 
   add(start: Key, end: Key, pending: PendingCommit): void {
-    // No key has the character between the two.
+    // A key has only characters up to \xff, so the separator can't be a part of either key.
     const name = `${start}\u0100${end}`
     const writers = this.byName.get(name) ?? []
     writers.push(pending)
@@ -100,7 +104,10 @@ export class LastWriters {
     return found
   }
 
-  /** Returns the keys of [start, end) that a commit has written which is acknowledged, but not in the store at `version`. */
+  /**
+   * Returns the keys of [start, end) that a commit has written which is acknowledged, but not in the store at
+   * `version`.
+   */
   storedSince(start: Key, end: Key, version: Version): ReadonlyArray<Key> {
     const keys: Array<Key> = []
     this.byKey.forEach(start, end, ({ key, writers }) => {

@@ -79,6 +79,7 @@ export class PendingCommit {
   /** Monotonic time at which its batch was sent, in milliseconds. */
   sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
+  /** What the request tells the store about turns on hot keys (`CommitRequest`). */
   turn: CommitRequest["turn"] = undefined
   turnSlot: number | undefined = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
@@ -109,8 +110,9 @@ export class PendingCommit {
   /** The version of the commit. 0 until the commit has taken effect. */
   version: Version = 0
   /**
-   * From this version on, the store has this commit and all earlier ones of this process. It is above `version` if the
-   * store has applied the commit before an earlier batch. `Infinity` until the commit has taken effect.
+   * The first version at which the store has this commit and all earlier ones of this process. It is higher than
+   * `version` if the store has applied this commit ahead of an earlier batch. `Infinity` until the commit has taken
+   * effect.
    */
   settledAt: Version = Infinity
   resolution: Resolution | undefined = undefined
@@ -216,8 +218,9 @@ export const overwrittenBy = (where: Overwritten): OutdatedRead =>
  * Returns the conditions that the store must check for a commit, or the conflict if a read is known to be invalid.
  * `earlier` has the commits before it in the batch that is being built.
  *
- * The transaction may have read from a commit that has no version yet. No batch is sent beside one that it has read from,
- * so that commit is earlier in the same batch. The condition then names its index (`after`) instead of a version.
+ * The transaction may have read from a commit that has no version yet. A batch is never sent while a batch that it has
+ * read from is in flight. So that commit must be earlier in the same batch, and the condition names its index there
+ * (`after`) instead of a version.
  */
 export const checksOf = (
   pending: PendingCommit,
@@ -250,15 +253,18 @@ export const checksOf = (
  * Builds the condition for a range that a commit has read.
  *
  * While the commit's lineage is unbroken, the range was read at the lineage's version plus the earlier commits of this
- * batch, and the store can check exactly that. Other batches in flight don't write in the range. After a break, the store can only check a range that was read without
- * pending writes. For any other range this returns `undefined`, and the transaction runs again.
+ * batch, and the store can check exactly that. Other batches in flight don't write in the range.
+ *
+ * After a break, the store can only check a range that was read without pending writes. For any other range this
+ * returns `undefined`, and the transaction runs again.
  */
 const rangeCheckOf = (
   { base, isChained, lineage }: PendingCommit,
   { end, entries, isAssumed, start }: RangeRead,
   batchIndex: number
 ): RangeCheck | undefined => {
-  // No store has reached this version, so the store compares the entries instead of looking at its recent commits.
+  // The content of this range was assumed and never read, so it has no version. The check names one that no store has
+  // reached. That makes the store compare the entries, instead of looking at its recent commits.
   if (isAssumed) return { start, end, version: Number.MAX_SAFE_INTEGER, entries: entries.map(keyAndVersion) }
   const stored = isChained ? undefined : entries.map(keyAndVersion)
   if (lineage !== undefined && !lineage.isBroken) {

@@ -43,10 +43,13 @@ const maxRememberedBytes = 16 * 1024 * 1024
  */
 const maxComparedCommits = 32
 
-/** The same for the writes of these commits. An operation may fetch a thousand keys, and each is compared by itself. */
+/**
+ * The same limit for the number of writes in those commits. It is needed because an operation may fetch a thousand
+ * keys, and each of them is compared with all these writes.
+ */
 const maxComparedWrites = 256
 
-/** Removing a commit from a longer list would cost more than indexing its writes. */
+/** Most commits in `unindexed`. Removing a commit from a longer list would cost more than indexing its writes. */
 const maxUnindexedCommits = 1024
 
 /** Greater than every key that the codec makes. */
@@ -81,7 +84,10 @@ export class SpeculativeReads {
   /** Position of the newest commit that has taken effect. */
   private committedPosition = -1
   private readonly indexed = new UnacknowledgedWrites()
-  /** The newest pending commits, which `indexed` lacks. Most have their outcome before any transaction reads. */
+  /**
+   * The newest pending commits, which are not in `indexed` yet. Indexing is put off, because most commits have their
+   * outcome before any transaction reads.
+   */
   private readonly unindexed: Array<PendingCommit> = []
   /** The keys and ranges that transactions have read, as they are in the newest speculative state. */
   readonly rows = new KnownRows(maxRowBytes)
@@ -380,8 +386,8 @@ export class SpeculativeReads {
 
   /**
    * Called when a commit took effect, in the order of positions. If the commit got the version right after the
-   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins. A
-   * later batch that has passed the commit leaves the same gap as another process.
+   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins. That
+   * also happens if the store has applied a later batch of this process first, because that leaves the same gap.
    */
   committed(pending: PendingCommit, version: Version): void {
     invariant(pending.position > this.committedPosition, "commits are recorded in their order")

@@ -13,7 +13,10 @@ import type { Version } from "../../core/commits/Version.ts"
 import { rangesOf } from "../../core/commits/Writes.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
-/** The newest pending write of a key. `shortLived.ts` says why this and `WrittenKey` are classes. */
+/**
+ * The newest pending write of a key. `shortLived.ts` explains why this and `WrittenKey` are classes and not plain
+ * objects.
+ */
 export class UnacknowledgedWrite {
   readonly pending: PendingCommit
   /**

@@ -1,11 +1,14 @@
 /**
- * Keeps the outcomes of commits without a response available, for `Store.outcome` and for the requeue of an interrupted take.
+ * Keeps the outcomes of commits that got no response available. `Store.outcome` needs them, and so does the requeue of
+ * an interrupted take.
  *
- * A store remembers the last `outcomesPerClient` ids of a process, and each commit that fails in an outage uses up an id. So
- * the first commit after a long outage would make the store forget the commit with which the outage began. Before that can
- * happen, the engine asks for the unknown outcomes, and remembers them itself. It sends no commit until it has them.
+ * A store remembers only the last `outcomesPerClient` ids of a process, and each commit that fails in an outage uses up
+ * an id. So the first commit after a long outage would make the store forget the commit with which the outage began.
+ * Before that can happen, the engine asks for the unknown outcomes, and remembers them itself. It sends no commit until
+ * it has them.
  *
- * Measured in simulated time, with 20 commits a second in an outage of 5 minutes: without this, an interrupted take lost its item.
+ * Measured in simulated time, with 20 commits a second in an outage of 5 minutes: without this, an interrupted take
+ * lost its item.
  */
 import * as Effect from "effect/Effect"
 import { isTransient, unavailable } from "../../backend/errors.ts"
@@ -45,7 +48,10 @@ export class UnknownOutcomes {
     return max
   }
 
-  /** Whether the next batch must wait for `ask`. A batch has a quarter of `outcomesPerClient` at most. */
+  /**
+   * Whether the next batch must wait for `ask`. That is so once half of `outcomesPerClient` ids were used since the
+   * oldest unknown outcome. Half is a safe margin, because one batch uses a quarter at most.
+   */
   get mustAsk(): boolean {
     const { limits, sequence } = this.engine
     return sequence - this.lowest(sequence) > limits.outcomesPerClient / 2
@@ -77,7 +83,11 @@ export class UnknownOutcomes {
       remembered.delete(remembered.keys().next().value!)
   }
 
-  /** After a move, the question goes to the old place, which may never answer again. Commits to the new one must go on. */
+  /**
+   * Gives up on the outcomes of commits from earlier epochs. Called when `ask` has failed. After a move, the question
+   * for such an outcome goes to the old place, which may never answer again. That must not hold up commits to the new
+   * place.
+   */
   private readonly dropEarlierEpochs: Effect.Effect<void, StoreError> = Effect.suspend(() =>
     Effect.map(this.engine.backend.read(noReads), ({ version }) => {
       for (const sequence of this.open)

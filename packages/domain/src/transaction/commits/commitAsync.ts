@@ -42,7 +42,9 @@ interface Engine extends ContendedEngine {
   noteQueued(transaction: RunningTransaction, pending: PendingCommit): void
 }
 
-/** Checks by a single read that what an attempt has read from the cache is still current. If not, aborts the attempt. */
+/**
+ * Checks by a single read that what an attempt has read from the cache is still current. If not, aborts the attempt.
+ */
 interface CacheChecker {
   checkCached(attempt: Attempt): Effect.Effect<void, StoreError>
 }
@@ -62,15 +64,18 @@ export class AsyncCommitter implements Committer {
   }
 
   /**
-   * A result without writes, and also a failure, may rest on cached or speculative reads. So it is returned only when the
-   * store has confirmed these reads.
+   * Commits an attempt. Returns false if the attempt was aborted, or its commit must be tried again.
+   *
+   * An attempt without writes, and also one that has failed, may rest on cached or speculative reads. So its result is
+   * returned only when the store has confirmed these reads.
    */
   commit(attempt: TimedAttempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
     const { engine } = this
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
     const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
-    // While a priority holds this commit back, a turn would be in vain.
+    // If another transaction's priority holds this commit back, it does not line up for a turn, in which it could not
+    // commit anyway.
     const mustWait = writes.length > 0 && isHeldBack(engine, attempt)
     const lineUp = mustWait ? undefined : beforeCommit(engine, attempt, writes)
     if (lineUp !== undefined) {
@@ -84,6 +89,8 @@ export class AsyncCommitter implements Committer {
     // A read is cheaper than a commit without writes.
     if (isLoneRead && snapshot.state === "cached" && engine.backend.readCache !== undefined)
       return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
+    // A slow attempt first checks whether another process has taken priority meanwhile, and then tries its commit
+    // again.
     const refresh = writes.length > 0 ? engine.sharedPriority.refreshAfter(snapshot.firstReadMillis) : undefined
     if (refresh !== undefined) return Effect.as(refresh, false)
     return Effect.flatMap(submit(engine, attempt, writes, exit), (resolution) => {
@@ -174,11 +181,14 @@ const submit = (
       return undefined
     }
     transaction.roundTrips++
+    // Notes what the commit takes, so that these items can be requeued if the caller is interrupted and never gets
+    // them.
     const requeueAtEnd = (): void => {
       const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
       if (taken !== undefined) engine.interruptedCommits.set(transaction, { pending, taken })
     }
-    // The handler of interruptions below also covers the effect that this resumes with.
+    // A patient transaction asks for the outcome after `CommitUnknown` (`untilKnown`). If it is interrupted meanwhile,
+    // the finalizer that is returned below still runs.
     pending.observe((resolution) =>
       resume(
         transaction.patience === undefined
@@ -202,6 +212,8 @@ const submit = (
   const unanswered = transaction.contender !== undefined ? groupCommit.mayHaveMade(attempt.version) : undefined
   const again = () => submit(engine, attempt, writes, exit)
   if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
+  // The attempt has read pending writes of a lineage that has ended. It must wait for their outcomes before it can
+  // commit.
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
     return submitted
   return Effect.matchEffect(attempt.engine.reader.awaitDependencies!(attempt), {

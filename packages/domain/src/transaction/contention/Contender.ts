@@ -1,13 +1,17 @@
 /**
- * Owns all that one transaction does to win against others. It gathers the facts, lets `nextMove.ts` decide, and then queues
- * for keys, lines up or takes priority.
+ * Holds all that one transaction does to get its commit through when it keeps conflicting with others. It gathers the
+ * facts, and lets `nextMove.ts` decide. Then it queues for keys within this process (`KeyQueues.ts`), waits in line for
+ * a turn (`Line.ts`), or takes priority (`HeldPriority.ts`).
  *
- * After each real conflict, a retry policy of the caller first decides whether to go on. It replaces the backoff. During its
- * delay, the transaction holds nothing.
+ * An attempt *loses* if it has a conflict, or has made a *wrong guess*: it has used a cached or assumed cell that was
+ * outdated. An *external* transaction is one that commits with the user's SQL. A *priority cell* is the cell by which a
+ * transaction or a turn makes the writers of other processes wait (`SharedPriority.ts`).
+ *
+ * After each conflict, the caller's retry policy first decides whether to go on, if there is one. Its delay replaces
+ * the default backoff. During that delay, the transaction holds nothing.
  *
  * A transaction gets its contender only when it meets others. The run loop then calls `afterLoss` or `lineUp` between
- * two attempts, and `willRead` before each read. A *loss* is a conflict or a wrong guess. An *external* transaction is
- * one that commits with the user's SQL.
+ * two attempts, and `willRead` before each read.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -45,7 +49,7 @@ import { priorityUsedUp } from "./TxError.ts"
 
 /** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
 export interface TrialRun {
-  /** What another attempt would probably read, and what this one did not find in memory. */
+  /** `reads` is what another attempt would probably read. `fetched` is what this one did not find in memory. */
   readonly reads: Reads
   readonly fetched: Reads
   readonly isFetching: boolean
@@ -65,6 +69,7 @@ export interface ContendedEngine extends TurnEngine {
 export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState {
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
+  /** How the current attempt competes (`nextMove.ts`). */
   standing: Standing = "new"
   /**
    * The keys that the transaction holds in `KeyQueues`. `place` is its entry in the line, and `priority` its priority.
@@ -85,7 +90,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   lostSpots: Set<Key> | undefined = undefined
   /** The time of the first conflict. */
   private startMillis: number | undefined = undefined
-  /** When the last body began, and how long it took. A wait for its commit says nothing about the next attempt. */
+  /**
+   * When the last body began, and how long it took. The wait for its commit is left out, because it says nothing about
+   * how long the next attempt will take.
+   */
   private bodyStartMillis: number | undefined = undefined
   bodyMillis = 0
   /** Only for an external transaction: how long that body had run before it read each key or range. */
@@ -93,7 +101,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
   policyStep: PolicyState["policyStep"] = undefined
-  /** What the attempts since the last wait have read, and what they have written or lost on. */
+  /**
+   * Collected over the attempts since the last wait for a change. `reads` is what they have read, and `contested` is
+   * what they have written or lost on.
+   */
   private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
 
   constructor(engine: ContendedEngine, transaction: RunningTransaction) {
@@ -173,6 +184,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.standing = spots.length === 0 ? "queued" : "optimistic"
     if (spots.length === 0) return this.engine.keyQueues.take(key, this)
     this.beforeBody()
+    // A trial run goes on without waiting, to find out what the transaction reads. Only a first attempt of a
+    // transaction whose label needs no trial run waits in line right away.
     const isTrial = number > 1 || options.readOnly === true || this.engine.line.needsTrialRun(label)
     return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : this.waitInLine(spots, reads)
   }
@@ -188,16 +201,19 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
     if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
     if (priority?.isHeld !== true) return
-    // The timer is stopped if this attempt follows a commit that had to wait.
+    // The timer that counts towards `maxPriorityMillis` may have been stopped after the last attempt. It runs again
+    // from this read on.
     priority.startTimer()
     if (typeof read === "string") priority.reads.addKey(read)
     else priority.reads.addRange(read.start, read.end)
   }
 
+  /** Decides what follows a loss. The effect ends when the next attempt may begin, or fails if there must be none. */
   afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
     const lost = loss.local ? [] : this.spotsOf(attempt, loss)
     const repeated = lost.filter(({ start }) => this.lostSpots?.has(start))
     if (!loss.local) this.lostSpots = new Set([...(this.lostSpots ?? []), ...lost.map(({ start }) => start)])
+    // A transaction that only reads may stop competing. Its next attempt then holds its snapshot instead.
     if (needsSnapshot(this.engine, attempt, loss)) {
       if (loss._tag === "Conflict") this.count(loss)
       this.transaction.keepsSnapshot = true
@@ -255,15 +271,20 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   ): Effect.Effect<void, StoreError> {
     const { engine, place, transaction, turn } = this
     const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
-    // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has lost
-    // on a key that no earlier attempt has read. The cell then covers the collections of the conflict.
+    // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has
+    // lost on a key that no earlier attempt has read. In these cases the cell covers the whole collections in which the
+    // conflict was.
     const unsure = [
       ...loss.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
       ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
     addAttempt(reads, contested, attempt, loss)
+    // Whether the transaction was in line, and another process has still changed one of the spots that it was in line
+    // for.
     const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
-    // A process that has beaten a member learns of the cell by that commit. But no turn protects other data than its spots.
+    // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
+    // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
+    // to its commit. It can't after a loss on other data, because a turn protects only its spots.
     const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.loseTurn()
     const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
@@ -295,7 +316,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     })
   }
 
-  /** The default policy. There is no delay while this process alone may write to the store. */
+  /**
+   * The default backoff after a conflict with another process. There is none while this process has the writer lease,
+   * and so is the only one that may write.
+   */
   private backOff(): Effect.Effect<void> {
     const { backend, sync } = this.engine
     const millis = backoffMillis(this.foreign, sync === undefined && backend.hasWriterLease === undefined)
@@ -305,7 +329,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   // The line ---------------------------------------------------------------------------------------------------------
 
-  /** A loss has only the part of a range that was returned. Its spot is the range that the body has asked for. */
+  /**
+   * Returns the spots on which an attempt has lost. For a range, the conflict names only the part that the read has
+   * returned. The spot is the whole range that the body has asked for.
+   */
   private spotsOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
     const { engine } = this
     if (engine.sync !== undefined) return []
@@ -315,13 +342,17 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Whether a second loss makes a spot hot. It takes more if the transaction only reads it, because a turn also keeps
-   * its readers apart. And on a store that lets one process write at a time, most retries win when their process is next.
+   * Whether a spot becomes hot, after the transaction has lost on it for the second time.
+   *
+   * In two cases it takes more than `fewLosses` conflicts. If the transaction only reads the spot, a turn would
+   * needlessly keep it apart from other readers. And on a store with a writer lease, most retries win anyway once their
+   * process has the lease.
    */
   private deservesLine(attempt: Attempt, spot: Range): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
-    // A body that fetches what a range has named mostly loses at that fetch, before its write.
+    // A body that reads a range, and then fetches the keys that it found there, mostly loses at that fetch. It has not
+    // come to its write then, so it is assumed to change the range.
     const mayChange = changes(attempt, spot) || (!attempt.hasBodyEnded && spot.end !== successor(spot.start))
     return this.foreign > fewLosses || (hasWriterLease === undefined && mayChange)
   }
@@ -335,11 +366,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** Waits in line after an attempt that was not allowed to commit, because it needs a turn on hot spots. */
   lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
     const { engine, place, transaction } = this
-    // A trial run would have shown that the transaction needs more than its first read.
+    // The transaction has skipped its trial run and waited in line, but now needs further spots. A trial run would have
+    // shown that. Noting a high cost makes later transactions with this label do one.
     if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
     else this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
-    // If lining up kept a spot hot, a busy process would go on taking turns long after the others have left.
+    // The spots are heated only if some are not hot yet. If lining up always kept a spot hot, a busy process would go
+    // on taking turns long after the other processes have left.
     if (engine.line.spotsAmong({ keys: [], ranges: spots }).length < spots.length)
       for (const range of spots) engine.line.heat(range)
     return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
@@ -377,7 +410,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return (this.wait = Deferred.await(resumed))
   }
 
-  /** Estimates generously how long the body needs its spots. An overlap risks a conflict, so it must gain much. */
+  /**
+   * Estimates how long the body of an external transaction needs its spots. After that time the next member of the turn
+   * may start, and their bodies overlap. That risks a conflict. So the estimate is doubled, and is used only if the
+   * body runs longer than that before it first reads a spot. Otherwise the result is `Infinity`.
+   */
   private holdMillisOf(spots: ReadonlyArray<Spot>): number {
     const leadMillis = Math.min(...spots.map(({ start }) => this.readMillis?.get(start) ?? 0))
     const millis = 2 * Math.max(this.bodyMillis - leadMillis, this.engine.options.keyHoldMillis)
@@ -398,7 +435,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (this.place !== undefined) this.engine.line.leave(this.place, commit)
   }
 
-  /** Called when a priority holds back the commit. The transaction has not lost then, and others need not wait with it. */
+  /**
+   * Called when another transaction's priority holds back this commit. Gives up the keys and the place in line, so that
+   * others need not wait, too. This does not count as a lost turn.
+   */
   stepAside(): void {
     this.releaseKeys()
     this.leaveLine()
@@ -414,7 +454,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return lost.size
   }
 
-  /** Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock. */
+  /**
+   * Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock.
+   */
   private queueForKeys(keysBefore: number | undefined): Effect.Effect<void> {
     const lost = [...this.lostKeys!].sort()
     for (const key of lost) this.engine.keyQueues.startQueue(key)

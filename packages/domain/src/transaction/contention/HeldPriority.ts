@@ -47,9 +47,10 @@ export class HeldPriority implements Priority {
    * Waits for priority in all processes. `bodyMillis` is how long the last body took.
    *
    * Another process learns of a new priority cell only from the response to its next commit, and that commit may still
-   * cause a conflict. This is costly for a slow attempt, and likely for a transaction that has had a turn or a cell
-   * before. Such a transaction therefore sleeps before its attempt, so that these commits come first. It sleeps about
-   * as long as its last body took, because the other writers have committed within that time so far.
+   * cause a conflict. Such a conflict is costly for a slow attempt, and likely for a transaction that has had a turn or
+   * a cell before. In these cases the transaction sleeps before its attempt (`givesNotice`), so that those commits come
+   * first. It sleeps about as long as its last body took. That body had a conflict, so the other writers commit within
+   * such a time.
    */
   acquireShared(
     reads: Footprint,
@@ -58,6 +59,7 @@ export class HeldPriority implements Priority {
     hadTurn: boolean
   ): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
+    // If the transaction still has a cell from its last attempt, the other processes know of it already.
     const isKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)
     const givesNotice = !isKnown && (hadTurn || this.hadCell || bodyMillis >= slowMillis)
@@ -98,7 +100,7 @@ export class HeldPriority implements Priority {
     timer.fiber.interruptUnsafe()
   }
 
-  /** Returns whether there was a cell. */
+  /** Releases the priority cell. Returns whether there was one. */
   private releaseCell(): boolean {
     if (this.sharedKey === undefined) return false
     this.engine.sharedPriority.release(this.sharedKey)

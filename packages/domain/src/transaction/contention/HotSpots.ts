@@ -1,10 +1,11 @@
 /**
  * The keys and ranges for which the writers of this process line up. Pure.
  *
- * A *spot* is a range, or a key as a range of one. Its start is its name, which stays while its entries come and go.
+ * A *spot* is a range, or a single key as a range with one key. A spot is identified by its start, which is called its
+ * *name*. That stays the same while entries in the range come and go.
  *
- * A spot becomes *hot* when a transaction keeps losing on it to other processes (`Contender.ts`). Each turn that was
- * needed keeps it hot for longer. Once it has cooled, writers commit without waiting again.
+ * A spot becomes *hot* when a transaction keeps losing on it to other processes (`Contender.ts`). Each turn that finds
+ * a change by another process keeps it hot for longer. Once it has cooled, writers commit without waiting again.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
@@ -17,13 +18,19 @@ import { fewLosses } from "./nextMove.ts"
 /** A key is hot for so long before its first turn, in milliseconds. */
 const firstHeatMillis = 100
 
-/** A turn keeps its spots hot for so many times as long as it took. A rarer writer would mostly win without one. */
+/**
+ * A turn that was needed keeps its spots hot for this many times as long as it took. If writes are rarer than that,
+ * they mostly win without a turn.
+ */
 const hotTurns = 16
 
 /** Averages are over about so many transactions. */
 export const averageWindow = 16
 
-/** A turn also keeps apart writers that only read a key. That pays only if at least this share of them change it. */
+/**
+ * A turn also makes those writers wait for each other that only read the spot, and write elsewhere. That pays only if
+ * at least this share of the spot's writers change it.
+ */
 const minWriteShare = 0.25
 
 export class Spot {
@@ -64,7 +71,10 @@ export class Spot {
     this.writeShare += (Number(hasChangedIt) - this.writeShare) / Math.min(++this.writers, averageWindow)
   }
 
-  /** `wasNeeded`: another process has changed the spot since the turn before. */
+  /**
+   * Extends or shortens the time for which the spot stays hot, after a turn. `wasNeeded` says that another process has
+   * changed the spot since the turn before. `askedMillis` is when the turn was asked for.
+   */
   noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
     let left = Math.max(this.untilMillis - nowMillis, 0)
@@ -118,8 +128,12 @@ export class HotSpots {
 }
 
 /**
- * Returns the spots of up to `max` new turns. `wanted` has those of each waiter, the oldest first. Waiters that are linked by
- * common spots share a turn, and unrelated ones only if turns are short. No waiter passes an older one that wants a `busy` spot.
+ * Groups the waiters into up to `max` new turns, and returns the spots of each turn. `wanted` has the spots of each
+ * waiter, the oldest first, and `busy` those of the turns that exist.
+ *
+ * Waiters that are linked by common spots share a turn. Unrelated waiters share one only if there would otherwise be
+ * more than `max`. A waiter that needs a busy spot gets no turn yet, and neither does a later one that shares a spot
+ * with it.
  */
 export const groupsOf = <A>(wanted: Iterable<ReadonlyArray<A>>, busy: Iterable<A>, max: number): Array<Set<A>> => {
   const blocked = new Set(busy)

@@ -9,8 +9,9 @@
  * Reading the clock for each key would be too slow. Instead a check runs every `keyHoldMillis` while transactions wait,
  * and takes the key from each holder that the previous check has already seen.
  *
- * Nothing tells a reader from a writer before its first write, so readers queue too. Many slow ones would keep a writer
- * waiting without end. So a transaction that has not written leaves the queue once readers have held it up for a few checks.
+ * A reader can't be told from a writer before its first write, so readers queue too. Many slow readers could then keep
+ * a writer waiting without end. So a waiter that has not written goes on without the key, once it has waited behind
+ * readers for a few checks.
  *
  * Only keys with recent conflicts have a queue. All other transactions pay for one comparison.
  */
@@ -48,9 +49,15 @@ class KeyQueue {
 
 /** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
 const maxIdleReleases = 64
-/** Most keys have one conflict and are never used again. So the queues without waiters go when there are this many. */
+/**
+ * Most keys have one conflict and are never used again. So all queues without waiters are removed when there are this
+ * many of them.
+ */
 const maxIdleQueues = 1024
-/** A writer that has to fetch its key looks like a slow reader. So it takes several checks to give up on a queue. */
+/**
+ * After this many checks behind readers, a waiter that has not written goes on without the key. One check would be too
+ * few, because a writer that has to fetch its key looks like a slow reader at first.
+ */
 const maxReaderChecks = 3
 /** How many waiting transactions are resumed in one task, so that other work can run. */
 const maxResumed = 32
@@ -174,7 +181,10 @@ export class KeyQueues {
     this.ready.push(next.granted)
   }
 
-  /** A resumed transaction mostly releases its key before it returns. So this is a loop, which keeps the stack flat. */
+  /**
+   * Resumes the transactions in `ready`. A resumed transaction mostly releases its key before it returns, which grants
+   * the next one. So this is a loop instead of a recursion, which keeps the stack flat.
+   */
   private resumeGranted(): void {
     if (this.isResuming) return
     this.isResuming = true

@@ -1,7 +1,9 @@
 /**
- * The line in which the writers of this process wait for data that other processes want, too. It is served oldest first, in
- * turns (`Turn.ts`), and nobody leaves it for having waited. A long line costs less for each transaction than a short one, so
- * a backlog drains. This affects speed and fairness, never correctness. docs/internals/TURNS.md has the whole picture.
+ * The line in which the writers of this process wait for data that other processes want, too. It is served oldest
+ * first, in turns (`Turn.ts`). A waiter never leaves the line because it has waited long. The more writers wait, the
+ * more of them share each turn, so a backlog drains.
+ *
+ * This affects speed and fairness, never correctness. docs/internals/TURNS.md has the whole picture.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -17,8 +19,9 @@ import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from
 const maxLabels = 1024
 
 /**
- * A made-up spot that `plan` adds to each waiter whose spots are not slow. Waiters with a common spot share a turn, so
- * all of these share one. In a benchmark of orders, a separate turn for each warehouse took twice the CPU time.
+ * A made-up spot that makes all fast waiters share one turn. A spot is *slow* for a while after a turn on it has taken
+ * long. `plan` adds this spot to each waiter that has no slow spot, and waiters with a common spot share a turn. In a
+ * benchmark of orders, a separate turn for each warehouse took twice the CPU time.
  */
 const allFast = /* @__PURE__ */ new Spot({ start: "", end: "" })
 
@@ -26,10 +29,15 @@ export class Line {
   readonly hotSpots = new HotSpots()
   private readonly engine: TurnEngine
   private readonly waiters = new Set<Place>()
-  /** The turns that the process has or has asked for, with their ends. No two have a spot in common. */
+  /**
+   * The turns that the process has or has asked for, each with a `Deferred` for its end. No two have a spot in common.
+   */
   private readonly turns = new Map<Turn, Deferred.Deferred<void>>()
   private isPlanning = false
-  /** By label: the round trips by which a transaction would delay its turn if it made no trial run. */
+  /**
+   * For each label of transactions: by how many round trips such a transaction would delay its turn on average, if it
+   * made no trial run.
+   */
   private readonly costs = new Map<string, number>()
 
   constructor(engine: TurnEngine) {
@@ -48,7 +56,7 @@ export class Line {
     this.hotSpots.heat(range, monotonicMillis(this.engine.clock))
   }
 
-  /** About how many members the next turn on a spot has. */
+  /** Returns about how many members the next turn will have on the spot that starts at `name`. */
   countFor(name: Key): number {
     return this.turns.size === 0
       ? 0
@@ -74,11 +82,15 @@ export class Line {
   join(place: Place): void {
     this.waiters.add(place)
     for (const spot of place.spots) spot.users++
-    // The end of a turn plans the next ones anyway.
+    // If a current turn has this waiter's first spot, the waiter can't get a turn yet, and the end of that turn plans
+    // anyway.
     if (![...this.turns.keys()].some(({ spots }) => spots.has(place.spots[0]!))) this.planSoon()
   }
 
-  /** Called when a member has queued its commit, before that is sent. Or without one, when a place is needed no longer. */
+  /**
+   * Takes a transaction out of the line, or out of its turn. `commit` is given if it is a member that has queued its
+   * commit, which is not sent yet.
+   */
   leave(place: Place, commit?: MemberCommit): void {
     if (!this.waiters.delete(place)) return place.turn?.leave(place, commit)
     for (const spot of place.spots) spot.users--
@@ -119,6 +131,7 @@ export class Line {
     const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
     for (const spots of groupsOf(wanted, busy, max - turns.size)) {
       spots.delete(allFast)
+      // The store tells the turns of one client apart by a number, their slot. This finds the lowest free one.
       const used = new Set([...turns.keys()].map(({ slot }) => slot))
       let slot = 0
       while (used.has(slot)) slot++

@@ -61,10 +61,10 @@ export class LocalPriority {
   }
 
   /**
-   * Whether a commit must wait, because a transaction with priority has read what it writes. `own` is the priority or the
-   * turn of the transaction that commits.
+   * Whether a commit must wait, because a transaction with priority has read what it writes. `own` is the priority or
+   * the turn of the transaction that commits.
    *
-   * The priority of `runLocked` covers all keys, and may last longer than a lease. So a heartbeat never waits.
+   * A heartbeat never waits. The priority of `runLocked` covers all keys, and may last longer than a session's lease.
    */
   blocks(own: Pick<Priority, "sharedKey"> | undefined, writes: ReadonlyArray<Write>): boolean {
     if (isHeartbeat(writes)) return false
@@ -83,8 +83,9 @@ export class LocalPriority {
   )
 
   /**
-   * Takes a priority, unless the transaction has it already. Its next attempt would be in vain while an earlier one with
-   * priority has read a `contested` key, so it waits for those. The caller must call `release`, also after an interruption.
+   * Gives a transaction priority, unless it has that already. If an earlier transaction with priority has read one of
+   * its `contested` keys, this waits until that one has ended, because the next attempt could not commit anyway. The
+   * caller must call `release`, also after an interruption.
    */
   acquire(priority: Priority, contested: Footprint): Effect.Effect<void> {
     return Effect.callback<void>((resume) => {

@@ -76,7 +76,7 @@ export class NestedLimits implements Participant {
     this.begun.clear()
   }
 
-  /** Each schedule begins anew after a wait. */
+  /** Resets the retry policies of all calls. Each begins anew after the transaction has waited for a change. */
   resetPolicies(): void {
     for (const call of this.calls.values()) call.policyStep = undefined
   }
@@ -98,8 +98,10 @@ export class NestedLimits implements Participant {
   }
 
   /**
-   * Ends a wait between two attempts when the first call of the last attempt has no time left. A call that has returned
-   * is not what the transaction waits for after `Tx.retry`. So its time begins anew in the next attempt.
+   * Cuts a wait between two attempts short when one of the nested calls reaches its time limit.
+   *
+   * After `Tx.retry`, a call that has returned already is not what the transaction waits for. So its limit does not
+   * apply to that wait, and its time begins anew in the next attempt.
    */
   aroundWait<E>(wait: Effect.Effect<void, E>, ending: Ending): Effect.Effect<void, E> {
     const isOver = (call: NestedCall) => ending._tag === "Wait" && call.hasReturned

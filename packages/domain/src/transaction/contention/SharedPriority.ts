@@ -140,7 +140,8 @@ export class SharedPriority {
       // The response to a later call has come first.
       if (this.lastReadVersion > Math.max(before, reply.version)) return Effect.void
       this.lastReadVersion = reply.version
-      // A transaction that has waited for another process must not begin with what its own process wrote before.
+      // Tell the engine that the store has moved on. Otherwise a transaction that has waited for another process would
+      // begin with the outdated state after this process's last commit.
       this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
@@ -186,15 +187,18 @@ export class SharedPriority {
     return this.foreignTurns.find((turn) => turn.rangeWith(writes))?.rangeWith(writes)
   }
 
-  /** Whether such a turn overlaps a footprint. The cell of the turn before may just have gone, so this looks again. */
+  /**
+   * Whether another process has or wants a turn, by a cell, that overlaps a footprint. The cell that was seen last may
+   * have been removed meanwhile. So before it answers yes, this reads the cells again.
+   */
   isWanted(footprint: Footprint): Effect.Effect<boolean, StoreError> {
     const overlaps = () => this.foreignTurns.some((turn) => turn.overlapsFootprint(footprint))
     return overlaps() ? Effect.map(this.readCells(), overlaps) : Effect.succeed(false)
   }
 
   /**
-   * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for `release`.
-   * A user who may only read can't write the cell, and gets `undefined` and no priority.
+   * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for
+   * `release`. A user who may only read can't write the cell, and gets `undefined` and no priority.
    */
   acquire(
     footprint: Footprint,
@@ -253,7 +257,8 @@ export class SharedPriority {
       [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
     return Effect.gen({ self: this }, function* () {
       for (let looks = 0; ; looks++) {
-        // Each look keeps the cache up to date, so many reads are worth fetching only once.
+        // The first poll brings all of `reads` into the read cache. Each later poll keeps that cache up to date, so it
+        // asks only for the contested keys again.
         yield* this.readCells(
           looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
@@ -293,8 +298,9 @@ export class SharedPriority {
   })
 
   /**
-   * The removal of an `overdue` cell conflicts with its renewal. That of an own cell reads nothing, so it can share the batch
-   * of the commits that the cell has protected.
+   * Removes a cell. `overdue` is given for the cell of a process that seems dead. It goes into the read set, so that
+   * the removal conflicts if the owner has renewed the cell meanwhile. The removal of an own cell reads nothing, so it
+   * can share a batch with the commits that the cell has protected.
    */
   private remove(key: Key, overdue?: Cell): Effect.Effect<void> {
     const journal = new Journal()

@@ -3,8 +3,8 @@
  * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
  * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
- * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
- * goes to the end of the waiting list. So groups are served round-robin.
+ * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job,
+ * which goes to the end of the waiting list. So groups are served round-robin.
  *
  * A *next* job is one that was added while a job with the same id ran. It joins its group when it is added. If it gets
  * a slot before that earlier job is done, it keeps the slot and stays blocked.
@@ -36,8 +36,8 @@ const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key
 const firstReadOf = ({ concurrency }: Group): number => Math.min(concurrency, maxFirstRead)
 
 /**
- * Returns what `join` and the gates will read, for a prefetch. The last job is also fetched with a limit of 2, because a
- * transaction that has written in a range asks for one entry more (`readMerged.ts`).
+ * Returns what `join` and the gates will read, for a prefetch. The last job is also fetched with a limit of 2, because
+ * a transaction that has written in a range asks for one entry more (`readMerged.ts`).
  */
 export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
   const all = [...new Set(groups)]
@@ -73,8 +73,8 @@ export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
 })
 
 /**
- * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits. The
- * lowest limit counts, among the new job and the jobs that have a slot.
+ * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits.
+ * The lowest limit counts, among the new job and the jobs that have a slot.
  *
  * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
  * time that the rate limit allows one start.

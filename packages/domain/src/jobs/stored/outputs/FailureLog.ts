@@ -40,8 +40,8 @@ const isKept = (index: number, logged: number): boolean =>
 const minTextCharacters = 32
 
 /**
- * Encodes a failure in at most `maxBytes`, by shortening its texts and at last dropping its typed error. The store
- * would refuse a larger value, and the commit that ends the run could never succeed.
+ * Encodes a failure in at most `maxBytes`. It shortens the texts, and if that is not enough, drops the typed error. The
+ * store would refuse a larger value, and the commit that ends the run could never succeed.
  */
 const fitted = (failure: StoredFailure, maxBytes: number): Value => {
   const value = jsonValue(failure)
@@ -82,6 +82,7 @@ export class FailureLog {
    */
   trim(tx: TxView, id: string, before: number | undefined, after: number | undefined): void {
     if (before === undefined || before === after) return
+    // Visits only the indexes that were kept so far: 1, and then the latest ones.
     for (let index = 1; index <= before; index = Math.max(index + 1, before - maxKeptFailures + 2))
       if (!isKept(index, after ?? 0)) tx.delete(this.keyOf(id, index))
   }

@@ -35,11 +35,13 @@ export interface Outputs<A> {
   readonly part: Collection<A> | undefined
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
   readonly encode: (id: string, value: A) => Output
-  /** Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off. */
+  /**
+   * Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off.
+   */
   readonly register: (tx: TxView) => void
   /**
-   * Throws `StoreError` (`Undecodable`) if this process can't read the output. With `whole`, it also does if the process
-   * would see only a part of a newer version's output.
+   * Throws `StoreError` (`Undecodable`) if this process can't read the output. With `whole`, it also does if the
+   * process would see only a part of a newer version's output.
    */
   readonly decode: (tx: TxView, id: string, output: Output, whole?: "whole") => A
 }

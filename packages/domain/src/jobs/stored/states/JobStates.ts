@@ -348,7 +348,9 @@ export class JobStates extends JobCells {
     this.keepId(tx, job)
   }
 
-  /** Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more. */
+  /**
+   * Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more.
+   */
   prefetchEnds(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
     const records = jobs.map(({ record }) => record)
     const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
@@ -600,8 +602,8 @@ export class JobStates extends JobCells {
 
   /**
    * Implements `retry`: makes a job that is delayed or done wait again, and resets its attempts. A job that was put off
-   * and still runs waits again when its run ends. For a schedule, adds a job now instead. The schedule's next time stays
-   * as it is.
+   * and still runs waits again when its run ends. For a schedule, adds a job now instead. The schedule's next time
+   * stays as it is.
    */
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
     const { added, children, hasNext, lastSerial, logged, schedule, serial, slot, trace, uniqueUntil, valueBytes } =
@@ -695,8 +697,8 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`, if this
-   * was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
+   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`,
+   * if this was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
    *
    * `triedBy` lists the sessions whose handlers could not read the job's work. If it is given, the job is set aside
    * during its backoff, so that another process can try it sooner.
@@ -729,13 +731,15 @@ export class JobStates extends JobCells {
     const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
     const after = record.hasNext === true ? this.getJob(tx, id, false) : undefined
     if (after === undefined || after.record.serial === record.serial) return this.failures.set(tx, id, logged, failure)
-    // The next job with its id has replaced the job. The failure is logged under the new job, because it would otherwise
-    // leave no trace.
+    // The next job with its id has replaced the job. The failure is logged under the new job, because it would
+    // otherwise leave no trace.
     this.replace(tx, after, { ...after, record: { ...after.record, logged: 1 } })
     this.failures.set(tx, id, 1, failure)
   }
 
-  /** Undoes the take of a job that no handler has seen, or whose worker stops. The job waits again at its old position. */
+  /**
+   * Undoes the take of a job that no handler has seen, or whose worker stops. The job waits again at its old position.
+   */
   undoTake(tx: TxView, job: StoredJob): void {
     this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
   }
