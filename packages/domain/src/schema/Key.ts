@@ -61,8 +61,8 @@ const maxCachedKeys = 2048
 export class KeyOf<K> {
   readonly shape: Shape.Shape
   /**
-   * Some parts of a key may not sort by their value (`keyOrder.ts`). A range then needs a `prefix` of this many parts
-   * before it may rely on the order. Usually 0.
+   * Some parts of a key may not sort by their value (`keyOrder.ts`). A range may then rely on the order of keys only if
+   * its `prefix` fixes this many first parts. Usually 0.
    */
   readonly unorderedParts: number
   readonly label: string
@@ -113,8 +113,8 @@ export class KeyOf<K> {
   }
 
   /**
-   * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid key
-   * may pass. Throws `StoreError` (`InvalidInput`).
+   * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid
+   * key may pass. Throws `StoreError` (`InvalidInput`).
    */
   partsOf(keys: ReadonlyArray<K>): ReadonlyArray<unknown> {
     // The quick encoder exists only for Schemas without a transformation, whose keys are their own parts.
@@ -157,7 +157,10 @@ export class KeyOf<K> {
     }
   }
 
-  /** Appends a whole key, or the first parts of a tuple. All keys that equal the bound begin with the result. Throws like `encode`. */
+  /**
+   * Encodes a bound of a range, which is a whole key or the first parts of a tuple, and appends it to `prefix`. All
+   * keys that match the bound begin with the result. Throws like `encode`.
+   */
   encodeBound(prefix: Key, bound: unknown): Key {
     const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.wholeLength
     if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound)
@@ -199,8 +202,8 @@ export class KeyOf<K> {
 }
 
 /**
- * Encodes a stamp that comes from a caller, who may have read it from JSON. Throws `StoreError` (`InvalidInput`). `label`
- * names the collection.
+ * Encodes a stamp that comes from a caller, who may have read it from JSON. Throws `StoreError` (`InvalidInput`).
+ * `label` names the collection.
  */
 export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
   try {
@@ -211,8 +214,8 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
 }
 
 /**
- * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin like this,
- * or if the Schema transforms whole keys, so that stored keys may begin differently.
+ * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin
+ * like this, or if the Schema transforms whole keys, so that stored keys may begin differently.
  */
 const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown) => string | ReadonlyArray<Part>) => {
   const strings = membersOf(ast).filter(isString)

@@ -37,7 +37,10 @@ import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
 
-/** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
+/**
+ * The part of `Run` that a handler in a thread gets. The thread has no store. It sends each call to the worker's
+ * process, where the call is a transaction of its own.
+ */
 export type ThreadRun<R = never, C = unknown> = Pick<
   Run<unknown, R, C>,
   | "attempts"
@@ -55,6 +58,7 @@ export type ThreadRun<R = never, C = unknown> = Pick<
 /** How long an interrupted thread has for its finalizers, unless `Worker.CloseTimeout` is provided. */
 const defaultCloseTimeout = Duration.seconds(1)
 
+/** The JSON codec for the errors that the worker's process sends back to a thread. */
 const CallError = /* @__PURE__ */ JsonCodec.of(/* @__PURE__ */ Schema.Union([JobLost, StoreError]))
 
 /** One thread, as its worker sees it. */
@@ -66,7 +70,9 @@ interface Thread {
   readonly fiber: Fiber.Fiber<unknown, unknown>
 }
 
-/** A `WorkerError` does not show what its thread has thrown. This adds that for the logs, and for the job's failures. */
+/**
+ * A `WorkerError` does not show what its thread has thrown. This adds that for the logs, and for the job's failures.
+ */
 const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
   const thrown = Cause.die(error.reason.cause ?? error.message)
   const message = `The thread of the handler has crashed. ${messageOf(thrown)}`
@@ -120,8 +126,8 @@ const runIn = Effect.fnUntraced(function* <R>(
  * client of a server. It starts a thread whenever none is idle, so `concurrency` limits their number. They end with the
  * scope.
  *
- * If the handler is interrupted, by a cancel, a time limit or the end of its worker, its thread ends. The thread has one
- * second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
+ * If the handler is interrupted, by a cancel, a time limit or the end of its worker, its thread ends. The thread has
+ * one second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
  *
  * The handler fails with the errors that fit the queue's `error` Schema, and with `WorkerError` if its thread has
  * crashed. Any other error in the thread becomes a defect with the same name and message.
@@ -164,6 +170,7 @@ export const handler = <A, B, F, C>(
       const [thread] = idle
       return thread !== undefined && idle.delete(thread) ? Effect.succeed(thread) : spawn
     })
+    // A thread is reused only if it has reported the end of its handler, and is still alive. Otherwise it is ended.
     const release = (thread: Thread, exit: Exit.Exit<Ending, unknown>) =>
       Exit.isSuccess(exit) && thread.fiber.pollUnsafe() === undefined
         ? Effect.sync(() => void idle.add(thread))

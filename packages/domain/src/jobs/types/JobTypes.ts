@@ -22,9 +22,15 @@ import type { NoJobResult } from "./NoJobResult.ts"
 import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 
 /**
- * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, for
- * other jobs of its group, or for an older job with its id. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
- * `cancelled`: `cancel` has ended it.
+ * Where a job is.
+ *
+ * - `waiting`: it can start now.
+ * - `delayed`: it starts later.
+ * - `blocked`: it waits for its children, for other jobs of its group, or for an older job with its id.
+ * - `active`: a handler runs.
+ * - `completed`: its handler has succeeded.
+ * - `dead`: it has failed too often.
+ * - `cancelled`: `cancel` has ended it.
  */
 export type State = typeof JobSchemas.State.Type
 
@@ -90,7 +96,7 @@ export interface Job<out A, out B = unknown> {
   readonly group: (typeof JobSchemas.Group.Type & { readonly position: number | undefined }) | undefined
   /** How many children it has. */
   readonly children: number
-  /** The jobs that wait for it. One that was removed may still be named. */
+  /** The jobs that wait for this job. The list may still name a parent that was removed. */
   readonly parents: ReadonlyArray<JobRef>
 }
 
@@ -126,11 +132,15 @@ export interface Failure<out F = unknown> {
  * - `Started`, `Progress`: a run has begun, or has reported.
  * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
  * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
- * - `Removed`: it was removed, or was kept long enough. None follows if a completed job is not kept at all.
+ * - `Removed`: it was removed by a caller, or because it was kept long enough. If the queue keeps no completed jobs, no
+ *   `Removed` follows `Completed`.
  */
 export type JobEvent = typeof JobSchemas.JobEvent.Type
 
-/** The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process lost its lease. */
+/**
+ * The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process
+ * lost its lease.
+ */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
   message: Schema.String,
   id: Schema.String
@@ -154,7 +164,10 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
   readonly name: string | undefined
   /** How often a handler has started, including this run. */
   readonly attempts: number
-  /** If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each attempt. */
+  /**
+   * If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each
+   * attempt.
+   */
   readonly scheduledMillis: number | undefined
   /**
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
@@ -232,8 +245,8 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    */
   saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, JobLost | StoreError, R>
   /**
-   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while the
-   * job does. It writes nothing, so many transactions of one handler can run at the same time.
+   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while
+   * the job does. It writes nothing, so many transactions of one handler can run at the same time.
    *
    * - Conflicts: changes of this job, such as a cancel or a checkpoint.
    * - Cost: 1 read.
@@ -266,7 +279,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
      * Adds a job and returns its id.
      *
      * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
-     * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
+     * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a
+     *   group and children.
      *
      * @example
      * ```ts run
@@ -304,19 +318,21 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
   /**
-   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and children in
-   * one round trip, and up to two more if such jobs wait or run. They must fit into one transaction (`LimitExceeded`).
+   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and
+   * children in one round trip, and up to two more if such jobs wait or run. They must fit into one transaction
+   * (`LimitExceeded`).
    *
    * - Conflicts: as `add`, for each job.
    * - Cost: as `add` for each job, in one commit.
    */
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
-   * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
-   * exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
+   * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The
+   * job exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
    * `add`. Each run of the statement adds a job. See docs/guide/sql.md.
    *
-   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of `PostgresBackend`.
+   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of
+   *   `PostgresBackend`.
    * - Conflicts: none, also for the statement.
    * - Cost: no round trip, once the Schema is registered. The statement makes one insert, and notifies an idle worker.
    */
@@ -325,20 +341,24 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: Omit<AddOptions, "children" | "onChildFailure">
   ) => Effect.Effect<SqlCall, StoreError, R>
   /**
-   * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
-   * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`
-   * if the job is dead, cancelled, refused or gone. A queue without `result` keeps no completed jobs by default, so add the job
-   * with `keepResult`. A job starts only after its commit, so wait outside of the transaction that adds it.
+   * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema
+   * for results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult` if
+   * the job is dead, cancelled or gone, or if SQL has added it and the queue has refused it.
+   *
+   * A queue without `result` keeps no completed jobs by default, so add the job with `keepResult`. A job starts only
+   * after its commit, so wait outside of the transaction that adds it.
    *
    * - Conflicts: changes of the job.
    * - Cost: 1 read at each change of the job, and no polling.
    */
   readonly awaitResult: (id: string) => Effect.Effect<B, NoJobResult | StoreError, R>
   /**
-   * Adds a job at each time of a `Cron` or an interval, once, however many workers there are. By default a time is skipped
-   * while the last job is not done. Replaces the schedule with this id. Fails (`InvalidInput`) if a job that is not done has
-   * it. `remove` ends the schedule. Times that were missed because no worker ran become one job. Give a `Cron` a time zone.
-   * Otherwise that of the worker's machine counts.
+   * Sets a *schedule*, which adds a job at each time of a `Cron` or an interval. Each time gives one job, however many
+   * workers there are. By default a time is skipped while the previous job is not done. Times that were missed because
+   * no worker ran become one job.
+   *
+   * This replaces an earlier schedule with this id, and fails (`InvalidInput`) if the id belongs to a job that is not
+   * done. `remove` ends the schedule. Give a `Cron` a time zone. Otherwise that of the worker's machine counts.
    *
    * - Conflicts: changes of the job or schedule with this id.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
@@ -368,13 +388,15 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: RepeatOptions
   ) => Effect.Effect<void, StoreError, R>
   /**
-   * Sets these schedules, and ends those that an earlier version of your application has declared, and this one has not.
-   * Call it in each process when that starts, and keep the scope open while it runs. Schedules that `repeat` has set, or
-   * a set with another `name`, stay. So `name` is that of your service.
+   * Declares the whole *set* of schedules that your service has. It sets these schedules, and ends those that an
+   * earlier version of your application has declared and this one has not. Call it in each process when that starts,
+   * and keep the scope open while it runs. Use the name of your service as `name`. Schedules of `repeat`, and sets with
+   * another `name`, stay as they are.
    *
-   * A new set takes effect at once. So does an earlier one, unless a deploy was going on within the last ten minutes. It
-   * then waits until no process has declared the present set for five minutes.
-   * So an old process that restarts during a deploy changes nothing, and a rollback works.
+   * A set that was never declared before takes effect at once. So does the set of an earlier version, unless a deploy
+   * was going on within the last ten minutes. In that case the earlier set waits until no process has declared the
+   * present set for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback still
+   * works.
    *
    * - Errors: those of `repeat`. `InvalidInput` without a `name`. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
@@ -425,11 +447,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
-   * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same order.
-   * If the call fails, or returns another number of outcomes, each of its jobs has failed.
+   * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same
+   * order. If the call fails, or returns another number of outcomes, each of its jobs has failed.
    *
-   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout` of
-   * its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
+   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout`
+   * of its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
    *
    * - Errors: `InvalidInput` for a `size` above 1,000.
    * - Conflicts: as `worker`.
@@ -440,8 +462,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     options: BatchOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
-   * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.
-   * Returns the handler's result once the store has confirmed the end of the run. If the lease was lost, runs the next job.
+   * Waits for one job, and runs it. Returns the handler's result once the store has confirmed the end of the run.
+   *
+   * If the handler fails, this call fails, and the job is retried later. If a cancel interrupts the handler, the call
+   * fails with `JobLost`. If this process loses its lease during the run, the call takes another job and runs that.
    *
    * - Errors: also those of the handler, `JobTimedOut` after the job's time limit, and `InvalidInput` or
    *   `LimitExceeded` if the result can't be stored. The attempt has then failed. After `CommitUnknown`, the job is
@@ -495,15 +519,17 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
    * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
-   * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4 MiB,
-   * so go on until a page is empty.
+   * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4
+   * MiB, so go on until a page is empty.
    *
-   * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes its
-   * state meanwhile may be missing, or appear twice. A job whose value `where` can't get is listed as `unreadable`.
+   * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes
+   * its state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the
+   * job is listed as `unreadable`.
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
-   * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't match.
+   * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't
+   *   match.
    *
    * @example
    * ```ts run
@@ -534,18 +560,20 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly failures: (id: string) => Effect.Effect<ReadonlyArray<Failure<F>>, StoreError, R>
   /**
-   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`. Emits a
-   * `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes them. They tell
-   * the outcome of each transaction, not its steps.
+   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`.
+   * Emits a `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes
+   * them. They tell the outcome of each transaction, not its steps.
    *
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
    */
   readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>
   /**
-   * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due
-   * count, and so do jobs that wait for a group that is not paused. A view does not follow it. It looks only at the first 16 priorities
-   * that have jobs, and at the 128 groups with the oldest jobs among 2,048 that have a slot of their group.
+   * Returns for how many milliseconds the oldest job that could start has been waiting, or 0 if there is none. Delayed
+   * jobs that are due count, and so do jobs that wait for a group that is not paused. A `View` of it does not update.
+   *
+   * To stay cheap, it looks only at the first 16 priorities that have jobs. For groups, it reads up to 2,048 jobs whose
+   * turn in their group has come, and looks at the 128 groups with the oldest of these.
    *
    * - Conflicts: none.
    * - Cost: 1 round trip for the delayed jobs, 1 for each priority, and 1 for groups.
@@ -559,8 +587,9 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,
    * pass its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read.
    *
-   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has up
-   * to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is empty.
+   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has
+   * up to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is
+   * empty.
    *
    * - Conflicts: children of `parent` that end.
    * - Cost: 2 ranges in a few round trips.
@@ -644,12 +673,12 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
    * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending. Its parents wait for
-   * it again, unless they have gone on.
+   * it again, unless they have become ready or have completed.
    *
    * **A checkpoint** stays, so the job goes on from there. A completed job has none, and begins anew.
    *
-   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
-   * exist. **A schedule** adds a job now, and keeps its next time.
+   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that
+   * does not exist. **A schedule** adds a job now, and keeps its next time.
    *
    * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and
    * causes no further run. To get one more run in any case, `add` a job with the same id.

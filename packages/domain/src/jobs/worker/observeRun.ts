@@ -1,5 +1,6 @@
 /**
- * Shows the runs of a job queue from the process of their handlers: a log line for each failure, metrics, and a span.
+ * Makes the runs of a job queue observable, in the process of their handlers: a log line for each failure, metrics, and
+ * a span.
  * Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Cause from "effect/Cause"
@@ -87,7 +88,9 @@ export type OnEnd = (
   cause: Cause.Cause<unknown> | undefined
 ) => void
 
-/** Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice. */
+/**
+ * Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice.
+ */
 export const HasAdvice: unique symbol = Symbol.for("@weft/domain/HasAdvice")
 
 export class RunObserver {
@@ -102,8 +105,8 @@ export class RunObserver {
   }
 
   /**
-   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
-   * (`isPostponed`).
+   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its
+   * job off (`isPostponed`).
    */
   observe<A, E, R>(
     run: ObservedRun,

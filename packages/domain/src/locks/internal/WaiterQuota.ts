@@ -48,7 +48,9 @@ export interface WaitingProcess {
 export interface Admission<Id> {
   /** Counts the request, unless that needs a commit. Returns whether the request is counted. */
   readonly tryAdmit: () => boolean
-  /** Counts the request, and lets the reservation grow if necessary. Fails with `Overloaded` if the limit is reached. */
+  /**
+   * Counts the request, and lets the reservation grow if necessary. Fails with `Overloaded` if the limit is reached.
+   */
   readonly admit: Effect.Effect<void, StoreError, Id>
 }
 
@@ -61,7 +63,7 @@ export const withinQuota = <A, E, Id>(
   Effect.withFiber((fiber) =>
     fiber.getRef(OfClient) === undefined
       ? counted(queue, process, wait)
-      : // A server reserves for all its clients together. With a block for each, only 256 of them could wait.
+      : // A server reserves for all its clients under its own session. With a block per client, only 256 could wait.
         Effect.flatMap(Effect.provideService(Sessions.current(queue.store), OfClient, undefined), (session) =>
           counted(queue, { engine: process.engine, session }, wait)
         )
@@ -163,6 +165,7 @@ class WaiterQuota<Id> {
     return !this.session.isLost() && (this.isUnsure || this.size - this.count >= Cells.blockSize(this.queue.max))
   }
 
+  /** Reserves one more block in the store, if none is free. Fails with `Overloaded` if the limit allows no more. */
   private readonly grow: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     if (this.count < this.size) return Effect.void
     const { max, prefix, store, label } = this.queue
@@ -175,6 +178,7 @@ class WaiterQuota<Id> {
     })
   })
 
+  /** Calls `trim` after each `unusedMillis`, for as long as a block is unused. */
   private readonly trimming: Effect.Effect<void, never, Id> = Effect.suspend(() => {
     this.peak = this.count
     const trim = Effect.ignore(this.changePermit.withPermit(this.trim))
@@ -189,6 +193,7 @@ class WaiterQuota<Id> {
     )
   })
 
+  /** Gives back the part of the reservation that was not needed since the last check. */
   private readonly trim: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     const { max, prefix, store, label } = this.queue
     const kept = Cells.trimQuota(this.size, this.peak, max)

@@ -1,10 +1,10 @@
 /**
- * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and tagged
- * unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
+ * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and
+ * tagged unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
  *
  * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
- * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is wrong.
- * `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
+ * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is
+ * wrong. `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
  *
  * A value has a *cached form*, which stays beside its bytes or replaces them: a validated copy of its encoded side. The
  * readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its own copy of the
@@ -31,7 +31,10 @@ const envelopeByte = 0x20
 /** For up to so many bytes, a loop copies faster than making a view. */
 const maxLoopBytes = 96
 
-/** For a value of up to so many parts with a size, writing its bytes again costs less than keeping them. */
+/**
+ * A small value is kept without its bytes, which are written again when a store needs them. That is cheaper only if the
+ * value has at most this many strings, structs and other parts that are stored with a size.
+ */
 const maxLateParts = 12
 
 let sharedWriter: Writer | undefined
@@ -58,7 +61,10 @@ export class FastCodec implements LateEncoder {
     this.cachedBy = part.handOut === undefined ? owner : this
   }
 
-  /** Validates and copies a value. The bytes of a small one are made when a store needs them. Returns `undefined` if it declines. */
+  /**
+   * Validates and copies a value. For a small value, the bytes are made only when a store needs them. Returns
+   * `undefined` if it declines.
+   */
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
       const cached = this.part.copy(input)
@@ -71,7 +77,9 @@ export class FastCodec implements LateEncoder {
     }
   }
 
-  /** Decodes and validates the bytes of a value, and caches the result in the value. Returns `undefined` if it declines. */
+  /**
+   * Decodes and validates the bytes of a value, and caches the result in the value. Returns `undefined` if it declines.
+   */
   decode(value: Value): unknown {
     const { bytes } = value
     try {
@@ -119,6 +127,7 @@ export class FastCodec implements LateEncoder {
     writer.byte(envelopeByte)
     this.part.write(writer, cached)
     writer.endSized(mark)
+    // If the buffer was too small, `at` says how large it must be, and the value is written again.
     return writer.at <= writer.bytes.length ? writer : this.write(cached, schemaNumber, new Writer(writer.at))
   }
 }

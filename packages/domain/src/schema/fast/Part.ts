@@ -27,25 +27,36 @@ export type Layout =
   | "union"
 
 /**
- * Where a part stands, because its bytes depend on that. A struct in an array is a row, and a struct in a union leaves
- * out its tags. An array in a field of a row shares its strings with the other rows.
+ * Where a part stands, because `SchemaBinary` writes it differently in each place:
+ * - `element`: in an array. A struct there is called a *row*.
+ * - `member`: in a union. A struct there leaves out its *tags*, the literal fields that name the member.
+ * - `rowField`: in a field of a row. Its strings are *shared* with the other rows: a repeated string is stored as a
+ *   reference to the earlier one, through a `RowTable`.
+ * - `alone`: anywhere else.
  */
 export type Position = "alone" | "element" | "member" | "rowField"
 
 /** Each function may throw, which declines the whole value. */
 export interface Part {
   readonly layout: Layout
-  /** `SchemaBinary` shares no literal strings between rows, and packs no literal numbers in an array. */
+  /**
+   * Whether the node is a literal. `SchemaBinary` does not share literal strings between rows, and does not use its
+   * compact form for an array of literal numbers.
+   */
   readonly isLiteral: boolean
   /** Validates a value of the caller, and returns its cached form. Reads each property once. */
   readonly copy: (input: unknown) => unknown
   /** Writes a cached form, without its size. Runs no code of the application, so all calls can share one buffer. */
   readonly write: (writer: Writer, cached: any, table?: RowTable) => void
-  /** Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored. */
+  /**
+   * Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored.
+   */
   readonly read: (reader: Reader, end: number, table?: RowTable) => unknown
   /** Runs the part's own checks on a cached form that was read, and returns that form. */
   readonly validate: (cached: any) => unknown
-  /** Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it. */
+  /**
+   * Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it.
+   */
   readonly handOut: ((cached: any) => unknown) | undefined
 }
 
@@ -86,7 +97,9 @@ export const checksOf = (ast: SchemaAST.AST): ((value: unknown) => boolean) | un
   }
 }
 
-/** Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form. */
+/**
+ * Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form.
+ */
 export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
   const passes = checksOf(ast)
   if (passes === undefined) return part
@@ -94,7 +107,8 @@ export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
   const { copy, handOut, validate } = part
   if (handOut === undefined)
     return { ...part, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
-  // A transformation in the part may change a value, as by rounding it. Effect checks the value before that.
+  // A transformation in the part may change a value, for example by rounding it. Effect checks the value before that,
+  // so the input is checked here, too.
   const isTransformed = SchemaAST.toType(ast) !== ast
   return {
     ...part,

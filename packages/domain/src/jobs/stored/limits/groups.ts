@@ -3,8 +3,8 @@
  * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
  * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
- * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
- * goes to the end of the waiting list. So groups are served round-robin.
+ * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job,
+ * which goes to the end of the waiting list. So groups are served round-robin.
  *
  * A *next* job is one that was added while a job with the same id ran. It joins its group when it is added. If it gets
  * a slot before that earlier job is done, it keeps the slot and stays blocked.
@@ -36,8 +36,8 @@ const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key
 const firstReadOf = ({ concurrency }: Group): number => Math.min(concurrency, maxFirstRead)
 
 /**
- * Returns what `join` and the gates will read, for a prefetch. The last job is also fetched with a limit of 2, because a
- * transaction that has written in a range asks for one entry more (`readMerged.ts`).
+ * Returns what `join` and the gates will read, for a prefetch. The last job is also fetched with a limit of 2, because
+ * a transaction that has written in a range asks for one entry more (`readMerged.ts`).
  */
 export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
   const all = [...new Set(groups)]
@@ -73,10 +73,11 @@ export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
 })
 
 /**
- * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits. The
- * lowest limit counts, among the new job and the jobs that have a slot.
+ * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits.
+ * The lowest limit counts, among the new job and the jobs that have a slot.
  *
- * A group with a held job counts as full. Further jobs would be held, too, and all would try the gate for each start.
+ * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
+ * time that the rate limit allows one start.
  */
 const freeSlot = (taken: ReadonlyArray<Slot>, limit: number): number | undefined => {
   if (taken.length >= limit) return undefined
@@ -109,7 +110,10 @@ const admit = (tx: TxView, cells: JobCells, job: StoredJob, slot: number): void 
   cells.replace(tx, job, { ...job, record: isNext ? record : Gates.pass(tx, cells, { ...record, state: "waiting" }) })
 }
 
-/** Gives the free slots of a group to its next jobs. `first` is the beginning of its wait queue, read with `firstLimit`. */
+/**
+ * Gives the free slots of a group to the first jobs in its wait queue. The caller has read the beginning of that queue,
+ * `first`, with the limit `firstLimit`.
+ */
 const admitAll = (
   tx: TxView,
   cells: JobCells,
@@ -133,7 +137,9 @@ const admitAll = (
   }
 }
 
-/** Gives the free slots of a group to its next jobs, after a job of it is no longer held. */
+/**
+ * Gives the free slots of a group to the first jobs in its wait queue. Called when one of its jobs is no longer held.
+ */
 export const fill = (tx: TxView, cells: JobCells, group: Group): void => {
   const limit = firstReadOf(group)
   admitAll(tx, cells, group.key, cells.listJobs(tx, "blocked", firstOf(cells, group.key, limit)), limit)
@@ -152,7 +158,8 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   remove(job)
   const first = cells.listJobs(tx, "blocked", firstOf(cells, group.key))
   const heir = first[0]?.record.group
-  // In the usual case the next job has the same limit, and simply inherits the slot. The other slots are not read then.
+  // Usually the first job in the wait queue has the same concurrency, and simply inherits the slot. The other slots
+  // need not be read then.
   const inherits = slot !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
   if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, slot)
   else admitAll(tx, cells, group.key, first, 1)
