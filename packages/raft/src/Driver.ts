@@ -36,22 +36,32 @@ export interface DriverOptions {
   readonly clock: ClockPort
   readonly defer: DeferPort
   /**
-   * Runs a callback as soon as the present one has returned: `queueMicrotask`. Messages and the disk start a cycle this way,
-   * because a command waits for several of them in a row. Default `defer`.
+   * Runs a callback as soon as the present one has returned, as `queueMicrotask` does. A message or a finished disk
+   * write starts its cycle this way, without waiting for other callbacks. One command needs several of these in a row,
+   * so any delay would add up. Default `defer`.
    */
   readonly soon?: DeferPort
   readonly probe?: Probe
-  /** Stored responses to commands of this node whose log position is not known yet. Default 4,096. */
+  /**
+   * How many responses of applied commands the driver keeps. A node may apply a command of its own before it learns at
+   * which log position that command is, and must then find the response again. Default 4,096.
+   */
   readonly maxResults?: number
   /** The same limit in bytes. Default 16 MiB. */
   readonly maxResultBytes?: number
-  /** Rounds of work per cycle, which also ends after a tenth of a tick. Then other callbacks can run. Default 8. */
+  /**
+   * Most rounds of work in one cycle. A cycle also ends after a tenth of a tick, so that other callbacks can run.
+   * Default 8.
+   */
   readonly maxRounds?: number
 }
 
 const outcomeUnknown = { _tag: "Unknown" } as const
 
-/** Once a cycle has taken this long, the rest of its work waits for the next one. */
+/**
+ * Once a cycle has taken this many ticks, the rest of its work waits for the next one. A *tick* is the unit of all Raft
+ * timers.
+ */
 const maxCycleTicks = 0.1
 
 const makeReplica = ({ machine, raft }: DriverOptions): Replica =>
@@ -263,7 +273,7 @@ export class Driver {
       for (let rounds = 0; !this.hasEnded && (!this.inbox.isEmpty || this.raft.hasWork()); rounds++) {
         if (rounds > 0 && (rounds === this.maxRounds || this.options.clock.ticks() > until))
           return this.options.defer(this.cycle)
-        // Requests that were made by the callbacks of others. They need not wait for the next cycle.
+        // The callback of a finished request may have made new requests. They need not wait for the next cycle.
         if (!this.inbox.isEmpty) this.takeInputs()
         this.performWork(this.raft.ready())
       }
@@ -355,6 +365,7 @@ export class Driver {
 
   private makeSnapshot(): void {
     try {
+      // If the state machine wants no snapshot now, the core is told that the snapshot has failed.
       if (this.options.machine.wantsSnapshot?.("due") === false) return this.reportToCore({ _tag: "SnapshotFailed" })
       const { index, chunks } = this.replica.snapshotChunks()
       const meta = describeSnapshot(this.raft, index)
@@ -406,7 +417,8 @@ export class Driver {
       case "Committed": {
         const { index, term } = reply
         const applied = this.results.get(index, term)
-        // The response is no longer stored, after a snapshot or too many later ones. With a session, a retry gets it.
+        // The command is committed, but its response is no longer stored: a snapshot was installed, or too many
+        // commands have followed. If the command has a session, the caller gets the response by sending it again.
         return applied === undefined ? outcomeUnknown : { _tag: "Applied", index, term, applied }
       }
       case "Superseded":

@@ -12,10 +12,13 @@
  * ```
  *
  * A lease is the time for which a holder may rely on its locks without renewing them. Each process renews its own locks
- * four times per lease, and looks at the renewals of the others as often. It releases the locks of a holder that it has
- * seen six times in a row without a new renewal, or more often if that holder has a longer lease. So the clocks of the
- * machines are never compared, and a process that was paused itself does not take others for gone. A holder counts its
- * lease from before it asked for the renewal, so it stops relying on its locks before others release them.
+ * four times per lease. Just as often, it looks at the renewals of the other holders. If it sees the same renewal of a
+ * holder six times in a row, it releases that holder's locks. For a holder with a longer lease, it waits proportionally
+ * longer.
+ *
+ * So the clocks of the machines are never compared. And because a process counts its own looks instead of the time, it
+ * does not think that others are gone after it was paused itself. A holder counts its lease from the moment before it
+ * asked for the renewal, so it stops relying on its locks before others release them.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -48,7 +51,7 @@ const codec = byteCodec(
 
 const request = Schema.Struct({ lock: Schema.String, holder: Schema.String })
 
-/** Releases the locks of a holder, except for those it says that it has. */
+/** Returns the table's locks without those of `holder`, except for the locks named in `kept`. */
 const releaseExcept = (table: Table, holder: string, kept: ReadonlyArray<string>): Table["locks"] => {
   const keeps = new Set(kept)
   const released = [...table.locks].filter(([lock, owned]) => owned.holder === holder && !keeps.has(lock))
@@ -76,7 +79,7 @@ export const table = define({
     release: { payload: request, success: Schema.Boolean },
     /** Says that a holder is alive, and which locks it has. */
     renew: { payload: Schema.Struct({ holder: Schema.String, locks: Schema.Array(Schema.String) }) },
-    /** Releases all locks of a holder that has not renewed them since. */
+    /** Releases all locks of a holder, unless it has renewed them after the renewal with this number. */
     expire: { payload: Schema.Struct({ holder: Schema.String, renewal: Schema.Number }) }
   },
   apply: {
@@ -168,7 +171,10 @@ class OpenReleases {
   /** Each with the lock that it releases. `undefined`: a renewal, which releases all locks that it does not name. */
   private readonly open = new Map<Fiber.Fiber<unknown, unknown>, string | undefined>()
 
-  /** Runs a request to its end. If its caller is interrupted, it may take effect nevertheless. */
+  /**
+   * Runs a request in a fiber of its own, and tracks it until it ends. The request may take effect even if its caller
+   * is interrupted, so the fiber goes on then.
+   */
   run<A>(request: Effect.Effect<A, RaftError>, lock?: string): Effect.Effect<A, RaftError> {
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(Effect.forkDetach(request), (fiber) => {
@@ -188,7 +194,10 @@ class OpenReleases {
   }
 }
 
-/** The holders that renewed nothing for longer than their lease. `leaseMillis`: of the process that has looked. */
+/**
+ * Returns the holders that have not renewed for longer than their own lease. `leaseMillis` is the lease of this
+ * process, which determines how often it looks.
+ */
 const holdersGone = (seen: Seen, leaseMillis: number) =>
   [...seen].filter(([holder, { times }]) => {
     const leases = (leaseOf(holder) ?? leaseMillis) / leaseMillis
@@ -248,11 +257,12 @@ export const make = Effect.fnUntraced(function* (
     })
 
   const tryAcquire = Effect.fnUntraced(function* (lock: string) {
-    // If the process has lost the lock, and the response to this call is lost, too, its next renewal must release the
-    // lock.
+    // The process may have lost this lock without noticing. Remove it from `held` then. If the response to the new
+    // request is lost, too, the next renewal does not name the lock, and so releases it.
     if ((yield* read("local")).locks.get(lock)?.holder !== holder) held.delete(lock)
     const call = { lock }
-    // From now on, renewals name the lock. What was sent before must not release it after this call.
+    // From now on, renewals name this lock, and so don't release it. A renewal or a release that was sent earlier could
+    // still release it, so the request waits for these first.
     asking.add(call)
     const token = yield* releases.awaitAll(lock).pipe(
       Effect.andThen(countAsRenewal(acquire({ holder, lock }), Option.isSome)),
@@ -278,12 +288,14 @@ export const make = Effect.fnUntraced(function* (
     const locks = new Set([...held, ...Array.from(asking, ({ lock }) => lock)])
     return locks.size === 0 ? Effect.void : releases.run(countAsRenewal(renew({ holder, locks: [...locks] })))
   })
-  // A lost response takes longer than a short lease, so the next renewal does not wait for the last one.
+  // Each step runs in a fiber of its own. Noticing a lost response may take longer than a short lease, so the next
+  // renewal must not wait for the last one.
   const renewAndRelease = Effect.forEach([renewOwn, releaseLocksOfOthers], (step) =>
     Effect.forkChild(Effect.ignore(step))
   )
   yield* Effect.forkScoped(Effect.forever(Effect.delay(renewAndRelease, leaseMillis / RENEWALS_PER_LEASE)))
-  // After a lease, the others release them anyway.
+  // At the end of the scope, try to release all locks, but only for the time of one lease. After that, the other
+  // processes release them anyway.
   const releaseAll = Effect.timeout(Effect.forEach(held, releaseOwn, { concurrency: "unbounded" }), leaseMillis)
   yield* Effect.addFinalizer(() => Effect.ignore(releaseAll))
   return { tryAcquire, release: releaseOwn, isAcquired }

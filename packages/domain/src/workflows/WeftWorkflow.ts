@@ -57,13 +57,13 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
   readonly name?: string | undefined
   /** Most executions of each workflow that this process runs at the same time. Suspended ones don't count. Default: 100. */
   readonly concurrency?: number | undefined
-  /** The same over all processes. Default: unlimited. */
+  /** Most executions of each workflow that run at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
   /** Limits the runs of each workflow, over all processes. Each start and each wake-up is a run. Default: unlimited. */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
   /**
-   * How long an execution is kept after its end. Then its idempotency key starts a new one. A signal waits as long for an
-   * execution that has not begun to run. Default: 30 days.
+   * How long an execution is kept after its end. After that, its idempotency key starts a new execution. A signal that
+   * is sent before its execution exists is kept for the same time. Default: 30 days.
    */
   readonly keep?: Duration.Input | undefined
   /** Most steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default: 10,000. */
@@ -92,9 +92,9 @@ const inRun = <A, R>(
   )
 
 /**
- * Runs a call of the store for a method of Effect's `WorkflowEngine`, which can't return errors. Inside a workflow an
- * error ends the run, and elsewhere it is a defect. It is a defect inside a transaction, too, because a step that waits
- * for data outlives its run.
+ * Runs a call of the store for a method of Effect's `WorkflowEngine`, whose methods have no typed errors. Inside a
+ * workflow, an error of the store ends the current run. Outside a workflow, it becomes a defect. It also becomes a
+ * defect inside a transactional step, because such a step may go on waiting for data after its run has ended.
  */
 const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
   const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
@@ -114,8 +114,8 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
 const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const result = yield* executions.results.get(ref)
   if (Option.isSome(result)) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
-  // A caller may be cut off from the store for longer than `keep`. The execution may then end and expire unseen, and
-  // the caller would wait for ever.
+  // This caller has waited, and now finds neither a result nor a journal. That happens if it was cut off from the store
+  // for longer than `keep`, and the execution has ended and expired meanwhile. It must not wait for ever.
   if ((yield* Tx.attempt).reason === "retry" && !(yield* executions.journal.has([...ref, "start", ""])))
     return yield* Effect.die(
       new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired`)
@@ -129,7 +129,8 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
   const resumeOrDie = Effect.fnUntraced(function* (ref: Ref, interrupt?: "safe" | "unsafe") {
-    // A workflow may replay this call after the other execution has expired, and a defect would undo its steps.
+    // An unknown execution is a defect, except if the caller is a workflow. A workflow may replay this call after the
+    // other execution has expired, and a defect would then make it undo its own steps.
     if ((yield* executions.resume(ref, interrupt)) || (yield* CurrentRun) || (yield* executions.results.has(ref)))
       return
     const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
@@ -163,8 +164,9 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
 }
 
 /**
- * Makes the `execute` that a workflow calls to start a *child* workflow. Effect's `execute` would interrupt a child
- * only together with the whole parent, not with the fiber that has lost a race. So it serves only the other callers.
+ * Wraps Effect's `execute`, so that a call from inside a workflow starts a *child* workflow (`children.ts`). Effect's
+ * own `execute` would interrupt a child only together with the whole parent. Here the child is also stopped if only the
+ * fiber that has started it loses a race. All other callers get Effect's `execute` (`ofCallers`).
  */
 const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
   Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
@@ -239,7 +241,8 @@ const make = Effect.fnUntraced(function* (options: Options) {
   const deferredDone: Engine["deferredDone"] = Effect.fnUntraced(function* (deferred, given) {
     const { deferredName: name, executionId, workflowName } = given
     const run = yield* runOf(shared)
-    // An outage is no outcome of a race or of a queued item either. The run or the item is tried again.
+    // A race or a queued item that has failed because of an outage has no outcome, just like a step. So nothing is
+    // stored, and the run or the item is tried again.
     if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
       const { cause } = given.exit
       const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
@@ -249,13 +252,16 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
     if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
+    // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
+    // commit.
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
     const complete = item?.store.engine === store.engine ? item.complete : Effect.void
     const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
     yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
   })
-  // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
-  // those of `makeUnsafe`, which never calls its own.
+  // The engine of `makeUnsafe` would decode each stored outcome itself, and turn one that it can't read into a defect.
+  // So `engine` below replaces `activityExecute`, `deferredResult` and `deferredDone`. The three stubs that
+  // `makeUnsafe` gets here are never called.
   const unused = () => Effect.never
   const ofEffect = WorkflowEngine.makeUnsafe({
     ...forCallers(shared, Deferred.await(closed)),

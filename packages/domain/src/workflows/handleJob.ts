@@ -52,7 +52,11 @@ const durations = Metric.histogram("weft_workflow_millis", {
   boundaries: Array.from({ length: 17 }, (_, i) => 4 ** i)
 })
 
-/** Reads the journal and the inbox. A run after a halt is a resume, so it forgets the failures that have caused that. Returns the run, and any question that a person must answer first. */
+/**
+ * Reads the journal and the inbox, and creates the run. If the execution has halted, this run is its resume, so it
+ * deletes the stored failures that have caused the halt. Also returns a `question` if an operator must first decide
+ * which steps run again (`reopen.ts`).
+ */
 const load = Effect.fnUntraced(function* (
   { shared, workflow }: Registered,
   job: WorkflowRun["job"],
@@ -61,7 +65,8 @@ const load = Effect.fnUntraced(function* (
   const { dataWaits, executions } = shared
   const ref: Ref = [workflow._tag, job.id]
   const millis = yield* now
-  // The commits of the run find the interrupt and the parents in the read cache only if they were read by their keys.
+  // The interrupt and the parents are also in the ranges that are read here. They are read by their keys as well,
+  // because only then will the later commits of this run find them in the read cache.
   const reads = [
     executions.journal.entries({ prefix: ref }),
     executions.arrivals(ref),
@@ -71,6 +76,7 @@ const load = Effect.fnUntraced(function* (
   ] as const
   const [stored, arrivals, isInterrupted] = yield* Tx.transact(Effect.all(reads, together))
   const journal = new Journal(stored)
+  // For reports: the execution goes on after a wait. Record how long ago its latest entry was made.
   if (stored.length > 0 && (arrivals.length > 0 || wait !== undefined)) {
     const tally = (yield* Store).engine.reporter?.tally("signal", job.queue)
     tally?.call()
@@ -79,7 +85,8 @@ const load = Effect.fnUntraced(function* (
   const halt = journal.get("halt")?.value
   const isReopened = journal.has("reopened")
   const question = isReopened ? reopen(journal, halt?.isChosen ? halt.forget : undefined) : undefined
-  // An interrupted execution must take the same path as before, to collect the same compensations.
+  // If the execution was interrupted instead of resumed, the failures are kept. The replay must then take the same path
+  // as before, so that it registers the same compensations. A failed compensation is always repeated.
   if (!isReopened && halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
     journal.forget(halt.forget)
   journal.remove("halt", "", "now")
@@ -115,7 +122,7 @@ const end = Effect.fnUntraced(function* (
   return ending
 })
 
-/** Most steps that the error of a failed execution offers. */
+/** The error of a failed execution names the steps that an operator can choose to repeat, but at most this many. */
 const maxNamed = 20
 
 /** Stores why the execution has failed, and which steps a resume may repeat. Then fails, so that the job is dead. */
@@ -138,8 +145,9 @@ const halt = Effect.fnUntraced(function* (
 })
 
 /**
- * Replaces the job by one that is due with the first clock. If a signal has come during the run, the job can start at
- * once. A signal that comes later finds the delayed job, and wakes it.
+ * Suspends an execution: completes its job, and adds a delayed one that is due when the first of its sleeps ends. If a
+ * signal has come during the run, the new job can start at once. A signal that comes later finds the delayed job, and
+ * wakes it.
  */
 const suspend = Effect.fnUntraced(function* (
   { watch }: Registered,
@@ -165,13 +173,15 @@ const suspend = Effect.fnUntraced(function* (
 })
 
 /**
- * Returns the *round* of an idempotency key: a number that goes into the key. It grows when a parent starts a child
- * again, so that the undone steps get new keys (`reopen.ts`). Inside a step, the round is that step's. Code outside a
- * step may compute the key of a step, and a compensation that of the step that it undoes. Both must get that step's
- * round.
+ * Returns the *round* of an idempotency key: a number that becomes part of the key. It grows when a parent starts a
+ * child again, so that the steps that were undone get new keys (`reopen.ts`). Other steps keep their old round.
+ *
+ * So this function must find the step that a key belongs to. Inside a step, it is that step. Code outside a step may
+ * compute the key of a step by its name, and a compensation may compute the key of the step that it undoes. Both must
+ * get the same key as the step itself. If no step is found, the execution's current round applies.
  */
 const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
-  // Effect names the signal of an item after its key.
+  // The key of a queued item must never change, because Effect names the item's signal after it.
   if (key.startsWith(prefixes.item)) return 0
   const step = Fiber.getCurrent()?.getRef(CurrentStep)
   const label = state._tag === "finalizing" ? state.undoes : step?.label

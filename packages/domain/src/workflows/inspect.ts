@@ -42,8 +42,9 @@ export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
   })
 
 /**
- * A stalled execution is active during each retry, and must not look healthy then. But a run that has lasted for longer
- * than any backoff has probably overcome the cause.
+ * Whether an execution counts as stalled. Its job is delayed between retries, but active during each retry, and the
+ * execution must not look healthy then. So an active job whose last run has failed counts, too, unless the current run
+ * has lasted longer than the longest backoff. Such a run has probably overcome the cause.
  */
 const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number): boolean =>
   failure !== undefined && (state === "delayed" || (state === "active" && nowMillis - startedMillis < maxBackoffMillis))
@@ -54,7 +55,9 @@ const stateOf = (job: Job, nowMillis: number): State => {
   return job.state === "active" ? "running" : job.state === "delayed" ? "suspended" : "ready"
 }
 
-/** Where the jobs of each state are, among others. */
+/**
+ * For each state, a filter that finds all its jobs. It may find jobs of other states, too, so callers check `stateOf`.
+ */
 const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>>> = {
   ready: { state: "waiting" },
   running: { state: "active" },
@@ -67,8 +70,11 @@ const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>
 export const maxStalled = 1_000
 
 /**
- * Counts the executions in each state, and returns the jobs of a failed one, and of the stalled one that has failed most
- * often. There may be millions of suspended ones. So it looks for stalled ones only among those that are due about now.
+ * Counts the executions in each state. Also returns the job of one failed execution, and that of the stalled execution
+ * that has failed most often.
+ *
+ * Stalled and suspended executions both have delayed jobs, and there may be millions of suspended ones. A stalled job
+ * is always due within its backoff, so this looks only among the jobs that are due about now.
  */
 export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found) {
   const [queue, nowMillis] = [executions.queue(tag), yield* now]
@@ -95,7 +101,10 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
   return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
 })
 
-/** How many of the latest executions are searched for defects, and for how many milliseconds before the last one. */
+/**
+ * `recentDefects` looks at the latest `maxLatest` executions, and only at those that have ended within `defectMillis`
+ * before the very last one.
+ */
 const [maxLatest, defectMillis] = [200, 3_600_000]
 
 /** How many steps of an execution are searched for its defect. */
@@ -136,7 +145,10 @@ const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
 export const waitsFor = ({ executions, tag }: Found, id: string) =>
   Effect.map(executions.queue(tag).get(id), (job) => waitsOf(Option.getOrUndefined(job)).map(awaited))
 
-/** An error of the engine first names its execution and its state. In a list, that would push the cause out of sight. */
+/**
+ * Matches the beginning of the engine's error messages, which names the execution and its state. `whyFailed` removes
+ * it, because in a list it would push the cause out of sight.
+ */
 const preamble = /^\w+: Execution \S+ of workflow ".*?" (has failed, and waits [^.]*\. |has stalled, because |has )?/
 
 /** Returns the cause of a stall or a failure. */
@@ -150,6 +162,7 @@ const ofJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
   waitsFor: waitsOf(job).map(awaited),
   failure: whyFailed(job),
+  // 8.64e15 is the latest time that a `Date` can have. A job that is due even later only waits for a signal.
   nextMillis: job?.state === "delayed" && job.readyMillis <= 8.64e15 ? Math.floor(job.readyMillis) : undefined
 })
 
@@ -170,7 +183,7 @@ export const unended = Effect.fnUntraced(function* (
 ) {
   const [queue, nowMillis] = [found.executions.queue(found.tag), yield* now]
   const jobs: Array<Job> = []
-  // One more than the page tells whether there is a next one.
+  // Fetch one job more than the page holds, to learn whether there is a next page.
   for (let { after } = page, limit = page.limit + 1; jobs.length <= page.limit; limit = Math.min(8 * limit, 1_000)) {
     const some = yield* queue.list(filters[state], { after, limit })
     if (some.length === 0) break
@@ -226,8 +239,10 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
 }, Tx.transact)
 
 /**
- * Returns `false` if the execution has ended or does not exist. `abort` ends it at once, as interrupted. That needs no
- * worker and no code that can read it, but runs no compensation. `show` then lists what is still owed.
+ * Resumes, interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
+ *
+ * `abort` ends the execution at once, as interrupted. That needs no worker, and no code that can read the execution.
+ * But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
  */
 export const change = Effect.fnUntraced(function* (
   { executions, tag }: Found,

@@ -1,9 +1,11 @@
 /**
- * One turn of this process on some hot spots. It comes from the store, or else from one cell of `SharedPriority`. The call
- * that gets it also brings what its *members* will read. Their last batch ends the turn.
+ * One turn of this process on some hot spots. A store with `hasKeyTurns` grants the turn in its reply to a read. If the
+ * store grants none, the process gets the turn by writing a *priority cell*, which makes the writers of other processes
+ * wait (`SharedPriority.ts`). The call that gets the turn also fetches what its members will read.
  *
- * A member *holds* all its spots from its first read of one until its commit is queued, and shares those that it only reads. So
- * members that would conflict run one after the other, each on the writes of the one before, and all others side by side.
+ * A member *holds* all its spots from its first read of one of them until its commit is queued. Several members can
+ * hold a spot together if they only read it. So members that would conflict run one after the other, and each sees the
+ * writes of the one before. All other members run concurrently.
  *
  * `Line.ts` creates a turn and calls `run`. The turn is acquired, starts its members, and ends when their commits have
  * an outcome. docs/internals/TURNS.md has the whole picture.
@@ -23,13 +25,19 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { PrioritizingEngine } from "./HeldPriority.ts"
 import type { Spot } from "./HotSpots.ts"
 
-/** No member begins later than this after the start of its turn, in milliseconds. The others keep their places. */
+/**
+ * Members may begin only within this many milliseconds after the start of the turn. Transactions that have not begun by
+ * then stay in line.
+ */
 const sliceMillis = turnLeaseMillis / 10
 
 /** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
 export const maxBodyMillis = turnLeaseMillis * 0.65
 
-/** A turn is *slow* if its bodies take as long as so many commits, or its wait as long as that many such turns. */
+/**
+ * A turn counts as slow if its bodies take longer than 6 commits would. It also counts as slow if more than 6 times 6
+ * commits would fit into the time since the process asked for it.
+ */
 const slowCommits = 6
 
 /** The most members of a turn, and the most keys and ranges that it fetches for them. */
@@ -56,9 +64,15 @@ export interface Place {
    */
   readonly holdMillis: number | undefined
   readonly resume: () => void
-  /** Called if the turn ends before the body. `isExcused`: it has waited for other members, or the process has stalled. */
+  /**
+   * Called if the turn ends while the transaction's body still runs. `isExcused` says that the body is not to blame: it
+   * is waiting for other members, or the whole process has stalled.
+   */
   readonly onExpiry: (isExcused: boolean) => void
-  /** Its turn, once that has started it, and whether it was the oldest for which a turn was asked. */
+  /**
+   * The turn that has started this transaction. `wasOldest` is set if the transaction was the oldest of the waiters for
+   * which the process asked for a turn.
+   */
   turn?: Turn
   wasOldest?: true
 }
@@ -82,11 +96,17 @@ export class Turn {
   readonly spots: ReadonlySet<Spot>
   /** Tells this turn from the other turns that this process has at the same time. */
   readonly slot: number
-  /** The waiters that it may still start, and the members whose bodies run. */
+  /**
+   * The waiters that this turn may still start. `members` has those that it has started, and whose bodies still run.
+   */
   private admitted: ReadonlyArray<Place> = []
   readonly members = new Set<Place>()
+  /** The key of the priority cell that the process has written for this turn, if any. */
   sharedKey: Key | undefined = undefined
-  /** Whether the store may have given the turn. A read may fail after that. */
+  /**
+   * Whether the store may have granted the turn. This stays true if the request fails, because the store may have
+   * granted the turn before the failure.
+   */
   isInStore = false
   private readonly engine: TurnEngine
   private readonly waiters: Set<Place>
@@ -94,6 +114,7 @@ export class Turn {
   private readonly holders = new Set<Place>()
   private readonly blocked = new Map<Place, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
+  /** Completed when the last member has left. */
   private readonly served = Deferred.makeUnsafe<void>()
   private readonly askedMillis: number
   private startMillis = Infinity
@@ -121,16 +142,22 @@ export class Turn {
       if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
       else yield* this.serve()
       const last = this.commits.at(-1)
-      // The bodies no longer write, as when an article is sold out. The others need not find that out one by one.
+      // No member has written anything, as when an article is sold out. The remaining waiters will probably not write
+      // either, so they go on at once instead of waiting for further turns.
       if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
         dismissWaiters()
       if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
+      // If no commit has ended the turn in the store, a separate call must end it.
       if (this.isInStore && !hasEnded) yield* Effect.exit(this.ask([], noReads))
     })
   }
 
+  /**
+   * Marks the spots as slow for a while if this turn is slow (`slowCommits`). Slow spots get turns of their own, so
+   * that they don't delay unrelated data.
+   */
   noteIfSlow(): void {
     const { askedMillis, engine, now, startMillis } = this
     const millis = slowCommits * engine.groupCommit!.batchMillis
@@ -156,7 +183,10 @@ export class Turn {
     })
   }
 
-  /** Without spots, this only ends the turn. */
+  /**
+   * Asks the store for a turn on `spots`, and fetches `reads` in the same call. Each such request ends the previous
+   * turn in this slot, so a request without spots only ends the turn.
+   */
   private ask(spots: ReadonlyArray<Spot>, reads: Reads) {
     const turn = { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
     return Effect.timeout(this.engine.backend.read({ ...reads, turn }), maxTurnWaitMillis + turnLeaseMillis)
@@ -170,6 +200,7 @@ export class Turn {
     return covered
   }
 
+  /** Starts the members, and waits until all have left or the time of the turn is over. */
   private serve(): Effect.Effect<void> {
     const contested = [...this.spots].filter((spot) => this.hasChangedElsewhere(spot))
     this.engine.stats.turns++
@@ -204,6 +235,7 @@ export class Turn {
     })
   }
 
+  /** Whether another process may have changed the spot since this process last had a turn on it. */
   private hasChangedElsewhere(spot: Spot): boolean {
     const {
       backend: { readCache },
@@ -215,7 +247,10 @@ export class Turn {
     return commits.length === 0 || commits.some((keys) => keys.some((key) => spot.start <= key && key < spot.end))
   }
 
-  /** Returns what a member must wait for before it reads one of its spots. */
+  /**
+   * Lets a member hold its spots, before it reads one of them. If another member is in the way, returns an effect that
+   * waits until the spots are free.
+   */
   hold(place: Place): Effect.Effect<void> | undefined {
     if (place.holdMillis !== undefined) return undefined
     if (!this.blocked.has(place)) {
@@ -235,6 +270,7 @@ export class Turn {
     if (this.blocked.delete(place)) Deferred.doneUnsafe(held!, Effect.void)
   }
 
+  /** Removes a member, whose body has ended or run out of time, and starts those that have waited for its spots. */
   leave(place: Place, commit?: MemberCommit): void {
     if (!this.members.delete(place)) return
     if (commit !== undefined) this.commits.push(commit)
@@ -244,7 +280,11 @@ export class Turn {
     this.unblock(place)
   }
 
-  /** Most members have left again when `resume` returns. So this is a loop, which keeps the stack flat. */
+  /**
+   * Starts or unblocks every transaction that can go on now. Most members run to their end inside `resume`, and so call
+   * this method again through `leave`. That inner call returns at once, and the loop here continues, which keeps the
+   * stack flat.
+   */
   private startMembers(): void {
     if (this.isStarting) return
     this.isStarting = true

@@ -15,8 +15,10 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
 
 /**
- * Returns what a transaction must wait for before its first read fixes its snapshot: its turn, or the queue of `key`. It waits
- * only once this way, so two never wait for each other. An external one never does, because its SQL transaction is open.
+ * Returns what a transaction must wait for before its first read fixes its snapshot: a turn, or the earlier
+ * transactions in the queue of `key`. A transaction waits in this way only once, so two transactions never wait for
+ * each other. One that commits with the user's SQL (`options.external`) never waits here, because its SQL transaction
+ * is open.
  */
 export const beforeFirstRead = (
   engine: ContendedEngine,
@@ -28,7 +30,8 @@ export const beforeFirstRead = (
   if (keyQueues.size === 0 && line.hotSpots.isEmpty) return undefined
   const { number, options } = transaction
   const { standing = "new", wait } = contenderIn(transaction) ?? {}
-  // If one fiber of a body waits in line, the read of another one would fix an outdated snapshot.
+  // A body may have several fibers. If one of them waits in line already, the others must wait with it. Otherwise their
+  // reads would fix a snapshot that is outdated when the turn comes.
   if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
   const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
@@ -36,7 +39,10 @@ export const beforeFirstRead = (
   return engine.contenderOf(transaction).beforeFirstRead(key, spots, first)
 }
 
-/** Returns the ending of an attempt that must line up instead of committing `writes`. That attempt was its *trial run*. */
+/**
+ * Decides whether an attempt must wait in line for a turn, instead of committing `writes`. If so, returns the ending
+ * `LineUp`, and the attempt counts as the trial run. Returns `undefined` if the attempt may commit.
+ */
 export const beforeCommit = (
   engine: ContendedEngine,
   attempt: Attempt,
@@ -53,7 +59,9 @@ export const beforeCommit = (
   const isMember = turn !== undefined
   if (transaction.number === 1) {
     if (writes.length > 0) for (const spot of spots) spot.noteWriter(changes(attempt, spot))
-    // Outside a turn, one round trip may have fetched the hot data. The turn brings that anyway.
+    // Estimate how long a transaction with this label would delay a turn if it had no trial run: by its round trips, by
+    // a slow body, or by taking part without writing. `Line.needsTrialRun` uses that cost. One round trip does not
+    // count if it has fetched the hot data, because a turn brings that data anyway.
     const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
     const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
     line.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
@@ -66,8 +74,9 @@ export const beforeCommit = (
 
 /**
  * Returns `"obeys"` if the store should reject this commit while another process has a turn on its keys
- * (`CommitRequest.turn`). Two kinds of commit need not obey. A write without a read can't have a conflict. And a member
- * whose turn is only a priority cell has waited already.
+ * (`CommitRequest.turn`). Two kinds of commit need not obey. The first only writes keys that it has not read, so it
+ * can't have a conflict. The second is that of a member whose process has got its turn by a priority cell instead of
+ * from the store. That member has waited for the other processes already.
  */
 export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
   if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)
@@ -84,6 +93,7 @@ export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: At
   if (!engine.localPriority.isInUse) return false
   const { priority, turn } = engine.contenderOf(transaction)
   const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, journal.writes())
+  // A transaction's own priority has a time limit, which does not run while another priority holds it back.
   if (isBlocked) priority?.stopTimer()
   else priority?.startTimer()
   return isBlocked

@@ -27,10 +27,11 @@ export type Move = Exclude<Standing, "new"> | "stay"
 export interface History {
   /** The costliest mechanism that its caller allows. */
   readonly limit: "optimistic" | "inLine" | "localPriority" | "sharedPriority"
-  /** Its conflicts with transactions of this process, and with others. */
+  /** Its conflicts with transactions of this process. */
   readonly local: number
+  /** Its conflicts with other processes. */
   readonly foreign: number
-  /** The turns in which it came first, and did not commit. */
+  /** How often it was the oldest member of a turn, and still failed to commit in that turn. */
   readonly lostTurns: number
   /** Whether its body has outlasted a turn. */
   readonly fitsNoTurn: boolean
@@ -47,7 +48,7 @@ export interface Facts extends History {
   readonly isHot: boolean
   /** Whether its first body was cut short, so that a turn could not bring all its reads. */
   readonly needsTrialRun: boolean
-  /** Whether it is a member of a turn in which another attempt can win. */
+  /** Whether it is a member of a turn, and can still commit in that turn if it runs again at once. */
   readonly canWinInTurn: boolean
   /** Whether only a few of its attempts fit into `maxPriorityMillis`. */
   readonly isSlow: boolean
@@ -62,7 +63,10 @@ export interface Facts extends History {
 export const fewLosses = 3
 const urgentLosses = 2
 
-/** Any transaction that the line does not serve gets priority after so many conflicts with other processes. */
+/**
+ * A transaction whose conflicts are not on hot data gets no turns. It gets priority instead, after this many conflicts
+ * with other processes.
+ */
 const manyLosses = 12
 
 const maxBackoffMillis = 32
@@ -85,10 +89,13 @@ export const nextMove = (standing: Standing, facts: Facts): Move => {
   const hasPriority = standing === "localPriority" || standing === "sharedPriority"
   const hasManyKeys = facts.lostKeys > maxTurnKeys
   const withoutPriority = hasManyKeys ? "optimistic" : "queued"
-  // All writers of a process have the same outdated cache. Without a queue, they would fetch together and then conflict.
+  // A wrong guess earns no priority, but the transaction does queue for its keys. All writers of a process have the
+  // same outdated cache. Without a queue, they would all fetch the new value together, and then conflict.
   if (facts.isWrongGuess && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
   const needsLocal = hasPriority || local >= (hasManyKeys ? urgentLosses : fewLosses)
-  // A slow transaction must not lose one of its few attempts with priority to another process.
+  // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
+  // shared one at once: only a few of its attempts fit into the time limit of a priority, so it can't afford to lose
+  // one of them to another process.
   const needsShared =
     !isServed || foreign >= (facts.isUrgent ? urgentLosses : manyLosses) || (needsLocal && facts.isSlow)
   if (needsShared && limit === "sharedPriority") return "sharedPriority"

@@ -50,7 +50,10 @@ import { Waiters } from "../waiting/Waiters.ts"
 import { refusalOfWait, waitForChange } from "../waiting/waitForChange.ts"
 import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
 
-/** The takers of these collections share their work by allotments, which a line would only delay. */
+/**
+ * Collections of these kinds never get turns. Their takers already avoid conflicts by allotments, so waiting in line
+ * would only delay them.
+ */
 const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
 
 export class Engine extends StoreClient implements EngineParts {
@@ -89,7 +92,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Only in the engine of `Tx.explain`: the program's own engine, and the store that takes its place in the body. */
   standsIn: { readonly own: Engine; readonly store: object } | undefined = undefined
   private isWatching = false
-  /** The contexts of the latest attempt (`guard.ts`). */
+  /** The caller's context of the latest attempt, and the context that `guard.ts` has built from it for the body. */
   lastContexts: { readonly ofCaller: Context.Context<never>; readonly ofBody: Context.Context<never> } | undefined =
     undefined
 
@@ -164,7 +167,8 @@ export class Engine extends StoreClient implements EngineParts {
   outcome(id: AskedId): Effect.Effect<Outcome, StoreError> {
     const remembered = () =>
       id.client === this.clientId ? this.groupCommit?.unknownOutcomes.get(id.sequence) : undefined
-    // While a question travels, the engine may learn the outcome, and then let the store forget it.
+    // While the request is on its way, the engine may learn the outcome by itself, and then allow the store to forget
+    // it. So if the store answers `Forgotten`, the outcome that the engine remembers counts.
     const asked = Effect.map(
       this.askOutcome(id),
       (outcome) => (outcome._tag === "Forgotten" && remembered()) || outcome
@@ -261,7 +265,8 @@ export const engineIn = (tx: TxView): Engine => tx.store as Engine
 /** Opens an engine in the current scope. It doesn't contact the store before the first operation. */
 export const make = (backend: Backend["Service"], options: EngineOptions): Effect.Effect<Engine, never, Scope.Scope> =>
   Effect.gen(function* () {
-    // Throws for a backend of another version. The type of the Layer has no place for an error of its own.
+    // The result is not needed. The call throws if the backend was built for another version of Weft. That is a defect
+    // and no typed error, because the type of the Layer has no place for such an error.
     backendVersions.get(backend)
     const scope = yield* Effect.scope
     const context = yield* Effect.context<never>()

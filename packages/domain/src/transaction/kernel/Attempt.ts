@@ -50,8 +50,9 @@ import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
 /**
- * Gets each commit after the snapshot that changes a read, in order, with those of its keys that were read. Returns whether
- * the wait ends. It may run on the stack of that commit.
+ * Chooses which changes end a wait. It is called, in order, for each commit after the snapshot that changes something
+ * that the attempt has read. `keys` are the changed keys that were read. It returns `true` to end the wait. It may be
+ * called synchronously from within that commit.
  */
 export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean
 
@@ -95,7 +96,7 @@ export class Attempt implements TxView, TransactionHandle {
   declare readonly snapshot: Snapshot
   /** What `EngineParts.opened` was when the attempt began. If the two differ, the store has begun a new epoch since. */
   declare readonly opened: object
-  /** With `readOnly`, each operation gets a new one. */
+  /** If the transaction has the option `readOnly`, the journal is replaced after each operation (`forgetReads`). */
   journal: Journal = new Journal()
   /** Whether operations may still use the attempt. */
   active = true
@@ -121,7 +122,7 @@ export class Attempt implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
-  /** Where the snapshot was at that call. */
+  /** The version and position that the snapshot had at the first call of `nowMillis`. */
   declare clockPoint: ReadPoint | undefined
   /**
    * Set if `clockMillis` is the past time of a held version. The attempt must not write then: a time to live that
@@ -133,8 +134,9 @@ export class Attempt implements TxView, TransactionHandle {
   /** Whether the attempt has asked the store for its time. */
   declare private hasAskedTime: true | undefined
   /**
-   * Set if the attempt was committed together with an external transaction, and that commit took effect or may have. The body must
-   * then not run again, because its writes could be applied twice.
+   * Set if the attempt was committed together with an *external transaction*, which is a SQL transaction of the user
+   * (`PostgresTx`), and that commit took effect or may have. The body must then not run again, because its writes could
+   * be applied twice.
    */
   declare isDecided: true | undefined
   /** While an external transaction has a savepoint open: the branch that collects the writes since, and which fibers use it. */
@@ -175,8 +177,9 @@ export class Attempt implements TxView, TransactionHandle {
   // Endings ----------------------------------------------------------------------------------------------------------
 
   /**
-   * Keeps the attempt from committing. The first ending holds, but a refusal replaces any other. An aborted branch only
-   * runs again, so features call this on the `root`.
+   * Keeps the attempt from committing. If this is called several times, the first ending counts, except that `Refused`
+   * replaces any other. Aborting a branch only makes that branch run again. So a feature that wants to abort the whole
+   * transaction calls this on the `root`.
    */
   abort(ending: Abort): void {
     if (this.ending === undefined || (ending._tag === "Refused" && this.ending._tag !== "Refused")) this.ending = ending
@@ -265,7 +268,7 @@ export class Attempt implements TxView, TransactionHandle {
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
-        // An operation may have undone its writes.
+        // `changeCount` also rises if the operation has written and then undone its writes. That is no write.
         if (this.journal.hasWrites) this.noteWrite()
         opening?.afterWrite(this)
         const error = guard.refuseWrite(fiber, this)
@@ -278,7 +281,8 @@ export class Attempt implements TxView, TransactionHandle {
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
         const suspension = this.root.suspension!
-        // The fetch must run outside the attempt. A single operation has no body, so its fiber is outside already.
+        // The fetch must not run with the attempt in its context, so `asStoreWork` takes the attempt out. An operation
+        // that is called directly, without a body, never had the attempt in its context.
         const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
         return Effect.flatMap(wait, () => this.perform(operation, fiber, opening))
       }
@@ -298,7 +302,11 @@ export class Attempt implements TxView, TransactionHandle {
     transaction.isWriter = true
   }
 
-  /** A reader with `readOnly` needs no read set. An external transaction does: it holds no version, and its SQL may write. */
+  /**
+   * Drops the read set after an operation of a transaction with `readOnly`. Such a transaction holds its version, so
+   * its reads are never validated. This is not called for an external transaction, which holds no version, and whose
+   * SQL may write.
+   */
   private forgetReads(): void {
     this.journal = new Journal()
     if (this.parent === undefined) this.snapshot.trim()
@@ -328,7 +336,10 @@ export class Attempt implements TxView, TransactionHandle {
     throw suspend
   }
 
-  /** Begins an operation, which `rollback` can undo. Returns `lastAppendIndex`, which is costly in a deep branch. */
+  /**
+   * Begins an operation, which `rollback` can undo. Also returns `lastAppendIndex`. This method visits all parents
+   * anyway, so a deeply nested branch need not visit them again for that index.
+   */
   begin(): number {
     this.journal.beginOperation()
     this.earlierHooks = this.hooks?.length ?? 0
@@ -466,7 +477,10 @@ export class Attempt implements TxView, TransactionHandle {
     throw notCounter(key)
   }
 
-  /** Returns a counter with this attempt's additions. Each key of `setCounted` adds 1 if it is absent in the store. */
+  /**
+   * Returns the value of a counter, including this attempt's additions. Each key that was written by `setCounted` for
+   * this counter adds 1 if the store does not have that key yet.
+   */
   private sum(entry: JournalEntry): number {
     if (this.journal.isInDeletedRange(entry.key)) return entry.delta
     const uncounted = entry.counted?.filter(isUncounted) ?? []

@@ -40,7 +40,10 @@ export interface EngineParts {
   readonly stats: { attempts: number; waits: number }
   /** The highest epoch that this process has seen, or -1. A store begins a new epoch if it may have lost commits. */
   readonly epoch: number
-  /** Stands for what the process has set up in the store (`Opening`). A new epoch replaces this object. */
+  /**
+   * Identifies what the process has set up in the store so far, such as opened collections (`Opening`). A new epoch may
+   * have lost that setup, so the engine then replaces this object.
+   */
   readonly opened: object
   readonly isClosed: boolean
   closedError(): StoreError
@@ -62,7 +65,10 @@ export interface ReadSource {
 
 /** Reads from the store: `memory/` if it is in this process, else `reads/`. Only the latter has the optional methods. */
 export interface Reader extends ReadSource {
-  /** Makes the empty snapshot of the attempt after `last`. After a wrong guess, that snapshot comes from the store. */
+  /**
+   * Makes the empty snapshot of a new attempt. `last` is the attempt before, if any. If that has ended with a wrong
+   * guess, the new snapshot will be taken from the store instead of the cache.
+   */
   openSnapshot(last: Attempt | undefined): Snapshot
   /** Releases a version that the snapshot holds. May be called again. */
   closeSnapshot(snapshot: Snapshot): void
@@ -91,19 +97,23 @@ export interface Contender {
   beforeBody(): void
   afterBody(): void
   /**
-   * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, and count the
-   * loss. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
+   * Called after a *loss*, which is a conflict or a wrong guess. Waits until the next attempt should begin. Only a
+   * `Conflict` is counted, and asks the caller's Schedule. Fails if that Schedule has ended. For a transaction that has
+   * not written, this may set `keepsSnapshot` instead, so that the next attempt holds its version.
    */
   afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */
   lineUp(attempt: Attempt, ending: LineUp): Effect.Effect<void>
-  /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. May throw `suspend`. */
+  /**
+   * Called before each read. If the transaction has priority, adds the key or range to what the priority protects, so
+   * that no commit changes it while it is being fetched. May throw `suspend`.
+   */
   willRead(read: Key | Range): void
-  /** Lets the transactions go on that queue for the same keys. */
+  /** Leaves the queues for keys, so that the next transactions in these queues can go on. */
   releaseKeys(): void
-  /** Also gives up its priority and its turn. */
+  /** Like `releaseKeys`, and also gives up the transaction's priority and its turn. */
   releaseAll(): void
-  /** Also forgets its losses, so that they neither earn priority nor use up the Schedule. */
+  /** Like `releaseAll`, and also forgets past conflicts, so that they neither earn priority nor use up the Schedule. */
   reset(): void
 }
 

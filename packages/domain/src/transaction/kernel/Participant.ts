@@ -14,20 +14,24 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
 import { type Ending, type OutdatedRead, oldTime, type Restart } from "./Ending.ts"
 
-/** Work in an attempt, by `Attempt.perform`. Its failure counts as that of the body. `undefined` if there is none. */
+/**
+ * An effect that a hook wants to run within the attempt, usually made by `Attempt.perform`. If it fails, that counts as
+ * a failure of the body. A hook that has nothing to do returns `undefined`.
+ */
 export type Work = Effect.Effect<void, StoreError> | undefined
 
 export interface Participant {
   /** An attempt begins. This is also the place to forget what belonged to the attempt before. */
   beforeBody?(attempt: Attempt): Work
   /**
-   * An operation has returned or failed, in an attempt that has read the time. If this hook calls `attempt.abort`, the body
-   * does not get that outcome.
+   * Called after each operation has returned or failed, once the attempt has read the store's time (`nowMillis`). If
+   * this hook calls `attempt.abort`, the body does not get the operation's result or error.
    */
   afterTimedOperation?(attempt: Attempt): void
   /**
-   * The body has returned (`hasSucceeded`), failed or asked to wait, and the attempt is not aborted. After any work, all
-   * participants are asked again. So return each piece of work only once, even if it fails.
+   * Called when the body has returned (`hasSucceeded`), failed or asked to wait, unless the attempt is aborted. If any
+   * participant returns work, the run loop runs it, and then calls this hook of all participants again. So return each
+   * piece of work only once, even if it fails.
    */
   afterBody?(attempt: Attempt, hasSucceeded: boolean): Work
   /**
@@ -35,7 +39,10 @@ export interface Participant {
    * read set, or call `attempt.abort`. It runs again if the commit had to wait.
    */
   beforeCommit?(attempt: Attempt, isWriting: boolean): void
-  /** A read has changed. If the participant has added that read itself, it may turn the conflict into a restart. */
+  /**
+   * Called when something in the read set has changed. If the participant has added that read itself, the conflict is
+   * not the caller's doing, and the participant may return a restart instead.
+   */
   onConflict?(conflict: OutdatedRead): Restart | undefined
   /** The commit has failed. If the store has refused the participant's own writes, it may turn the error into a restart. */
   onFailedCommit?(error: StoreError): Restart | undefined

@@ -29,12 +29,14 @@
  *     Refused     the body has broken a rule               dies
  *
  * `WrongGuess`, `LineUp` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
- * Schedule. A process can't tell when another one has changed a cached value, so the first such loss passes as a
- * wrong guess. The next attempt takes its snapshot from the store, so each later loss is a real conflict. Restarts end at
- * `maxRestarts`, with an error that is not transient. A wait resets both counts.
+ * Schedule. If a value from the cache turns out to be outdated, the process can't tell whether it changed before or
+ * during the attempt. The first time, this counts as a wrong guess. The next attempt takes its snapshot from the store,
+ * so any later change is a real conflict. After `maxRestarts` restarts in a row, the transaction fails with an error
+ * that is not transient. A `Wait` resets the count of restarts, and allows one more wrong guess.
  *
- * A transaction is a *reader* until it writes. A reader that is long, or has lost twice, *holds* its snapshot: its version
- * stays readable, whatever others commit. So a reader always ends, asks no Schedule, and never gets priority.
+ * A transaction is a *reader* until it writes. If a reader is long, or has had to run again twice because of other
+ * commits, it *holds* its snapshot: its version stays readable, whatever others commit. So a reader always ends, asks
+ * no Schedule, and never gets priority.
  *
  * An error of the store ends the transaction, unless that is *patient*, because it has waited or its caller says so.
  * A patient transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
@@ -73,7 +75,7 @@ export class RunLoop<A, E, R> {
   declare private readonly body: Effect.Effect<A, E, R>
   /** The restarts since the last ending of another kind. */
   private restarts = 0
-  /** Whether a loss has passed as a wrong guess since the last wait. */
+  /** Whether an outdated read has been excused as a wrong guess since the last wait. Only one is. */
   private hasGuessedWrong = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
@@ -123,7 +125,8 @@ export class RunLoop<A, E, R> {
     attempt.hasBodyEnded = true
     if (isBlocked) return this.waitForChange(attempt)
     if (Exit.isFailure(exit)) {
-      // This attempt has no ending, so the bailout is that of another one. The next attempt would get it again.
+      // A bailout of this attempt would have come with an ending or a wait, and there is neither. So the bailout
+      // belongs to another attempt, and has leaked into this body. Running the body again would only meet it again.
       if (isBailout(exit.cause)) return Exit.die(new ForeignBailout(attempt.label, Cause.squash(exit.cause)))
       if (Cause.hasInterruptsOnly(exit.cause)) return exit
     }
@@ -198,7 +201,8 @@ export class RunLoop<A, E, R> {
     let hasFailed = false
     const rest = Effect.suspend(() => (hasFailed ? this.begin() : this.afterBody(attempt, exit)))
     return transaction.engine.outages.retry(rest, (error) => {
-      // An external transaction may fail after its commit.
+      // The body must not run again if it may have committed already. That can happen with a commit together with the
+      // user's SQL, where an error may still follow the commit.
       hasFailed = isTransient(error) && transaction.attempt!.isDecided !== true
       if (!hasFailed) return false
       transaction.endAttempt()
@@ -209,7 +213,10 @@ export class RunLoop<A, E, R> {
     })
   }
 
-  /** A transaction that waits for a change or for its store does not starve, and no other one must wait for it. */
+  /**
+   * Called before a wait for a change, or for the end of an outage. Forgets the conflicts so far, and gives up any
+   * priority or turn. The transaction is not being starved by others during such a wait, and they must not wait for it.
+   */
   private startAfresh(): void {
     const { transaction } = this
     transaction.contender?.reset()

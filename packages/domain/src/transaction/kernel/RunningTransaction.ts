@@ -37,7 +37,7 @@ export class RunningTransaction {
   contender: Contender | undefined = undefined
   /** Whether an attempt has written, or the caller's options imply writes. Until then, the transaction is a *reader*. */
   declare isWriter: boolean
-  /** Whether a reader's attempt holds its version from its first read on. No commit can then make that attempt lose. */
+  /** Whether each attempt of this reader holds its version from its first read on. No commit can then abort it. */
   declare keepsSnapshot: boolean
   attempt: Attempt | undefined = undefined
   /** Number of the current attempt, from 1. */
@@ -51,7 +51,10 @@ export class RunningTransaction {
   patience: "wanted" | "active" | undefined = undefined
   /** The reads and commits that all its attempts have sent to the store. */
   roundTrips = 0
-  /** The outcome, once it is final. A time limit that ends later must not say that nothing was written. */
+  /**
+   * The result or error of the transaction, once it is final. If a timeout fires after that, it must not report that
+   * nothing was written.
+   */
   result: Exit.Exit<unknown, unknown> | undefined = undefined
   /** Version of the commit once it is known. The stamps of appended cells contain the same version. */
   committedAt: Version = -1
@@ -86,8 +89,9 @@ export class RunningTransaction {
   }
 
   /**
-   * The first attempt of a single operation calls it directly, which saves building a context. A later one runs the
-   * operation as an effect, because a new epoch may require its `Opening` again.
+   * The operation that the current attempt calls directly, without a body. That is done in the first attempt of a
+   * transaction that consists of one operation, and saves building a context. Later attempts run the operation as an
+   * effect, because after a new epoch its collection may have to be opened again (`Opening`).
    */
   get directOperation(): OperationSpec<unknown> | undefined {
     return this.number === 1 ? this.operation : undefined

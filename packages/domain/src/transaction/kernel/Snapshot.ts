@@ -26,14 +26,18 @@ export interface ReadPoint {
 export type SnapshotState = "empty" | "stored" | "held" | "cached" | "speculative"
 
 export class Snapshot implements ReadPoint {
-  // Each transaction makes a snapshot, and V8 defines and sets `#private` fields slowly until it has optimized fully.
+  // These fields have getters, so that only this class changes them. They are not `#private`, because each transaction
+  // makes a snapshot, and V8 defines and sets such fields slowly until it has optimized fully.
   private ownState: SnapshotState = "empty"
   private ownVersion: Version = -1
   private ownPosition = -1
   private ownLineage: object | undefined = undefined
-  /** Only while `held`, and if known: a monotonic time at which the version was not outdated yet, in milliseconds. */
+  /**
+   * Set only in the state `held`, and only if it is known: a time at which the held version was still the store's
+   * newest, in milliseconds of the monotonic clock.
+   */
   declare heldSinceMillis: number | undefined
-  /** Set once the attempt has lost a version that it held, and has gone on at a newer one. */
+  /** Set if a version that the attempt held has become unreadable, and the attempt has gone on at a newer one. */
   declare hasMovedWhileHeld: true | undefined
 
   get state(): SnapshotState {
@@ -83,13 +87,16 @@ export class Snapshot implements ReadPoint {
     this.heldSinceMillis = undefined
   }
 
-  /** Called between the operations of an attempt that keeps no read set. Lets the reader forget what they have read. */
+  /**
+   * Called between the operations of an attempt that keeps no read set. A subclass can drop the data that it has
+   * fetched for the earlier operations.
+   */
   trim(): void {}
 
   /**
    * Moves the snapshot to a version that this process knows from memory. An empty snapshot becomes `cached`. Any other
    * snapshot keeps its state, and may only move over commits of this process that have changed none of its reads.
-   * `_sentMillis` is the monotonic time at which the last of these was sent.
+   * `_sentMillis` is for subclasses: the monotonic time at which the last of these commits was sent.
    */
   advance(version: Version, position: number, _sentMillis?: number): void {
     if (this.ownState === "empty") this.ownState = "cached"
@@ -111,7 +118,10 @@ export class Snapshot implements ReadPoint {
     if (this.ownState === "cached") this.ownState = "stored"
   }
 
-  /** The attempt relies on something that it has seen at a later version, so its reads need a check. */
+  /**
+   * Changes the state from `stored` back to `cached`, so that the store must confirm the reads. Called when the attempt
+   * relies on something that it has seen at a later version than that of the snapshot.
+   */
   doubt(): void {
     if (this.ownState === "stored") this.ownState = "cached"
   }

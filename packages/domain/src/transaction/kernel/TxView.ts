@@ -59,8 +59,9 @@ export interface TxView {
    */
   readonly setCounted: (key: Key, value: Value, counter: Key) => void
   /**
-   * `held` is the cell's value, for operations that return it to the caller. If a commit did nothing but take, and its
-   * caller is interrupted before the outcome arrives, the engine writes the cell again.
+   * Deletes a key. An operation that hands the deleted value to its caller, such as the take of a queue, passes that
+   * value as `held`. Suppose that a commit consists only of such takes, and its caller is interrupted before the
+   * outcome arrives. The engine then writes the cells again, so that the items are not lost.
    */
   readonly delete: (key: Key, held?: Value) => void
   readonly deleteRange: (start: Key, end: Key) => void
@@ -72,10 +73,10 @@ export interface TxView {
    */
   readonly append: (prefix: Key, index: number, suffix: Key, value: Value) => Key
   /**
-   * Lets the store move the first `limit` cells whose keys begin with `from`, each to `to + rest + suffix`. Without
-   * `to`, it deletes them. It reads nothing, so it doesn't conflict. The move happens at the commit, after all other
-   * writes, and reads of this transaction don't see it. Calls that differ only in `limit` become one take.
-   * `RunningTransaction.reply` has what was moved.
+   * Lets the store move the first `limit` cells whose keys begin with `from`. The key `from + rest` becomes
+   * `to + rest + suffix`. Without `to`, the store deletes the cells. This reads nothing, so it doesn't conflict. The
+   * move happens at the commit, after all other writes, and reads of this transaction don't see it. Calls that differ
+   * only in `limit` become one take. `RunningTransaction.reply` has what was moved.
    */
   readonly take: (from: Key, limit: number, to?: Key, suffix?: Key) => void
   /** Returns a number that no other append of this transaction has, for `index`. */
@@ -86,8 +87,8 @@ export interface TxView {
    */
   readonly startOver: () => never
   /**
-   * Ends the attempt without a conflict. `first` runs outside the transaction, and then the body runs again. `reason`
-   * continues "It started over because", in the error at `maxRestarts`.
+   * Ends the attempt without a conflict. `first` runs outside the transaction, and then the body runs again. If the
+   * transaction restarts more than `maxRestarts` times, its error says "It started over because", followed by `reason`.
    */
   readonly restart: (reason: string, first?: Effect.Effect<void, StoreError, any>) => never
   /** Grows with each write. */

@@ -37,7 +37,8 @@ export const readMerged = (
   // Each chunk is larger than the last one, so a long series of deleted entries needs few chunks.
   for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
     const own = journal.writesWithin({ start, end, reverse }, chunkLimit)
-    // Only own deletions hide entries. Without any, the chunk is the range that the attempt may have fetched already.
+    // A stored entry that the transaction has deleted gives no item, so read one more entry for each deletion. Without
+    // deletions, the limit stays the caller's. The attempt may have fetched exactly that range already.
     const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
     const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
     // Either list may have been cut at its limit. Beyond the nearer cut, one of them is incomplete, so the merge stops
@@ -56,6 +57,7 @@ export const readMerged = (
       const isOwnFirst =
         stored === undefined ||
         (ownEntry !== undefined && (reverse ? ownEntry.key >= stored.key : ownEntry.key <= stored.key))
+      // The transaction has overwritten this stored entry. The entry gives no item, but it still counts as read.
       if (isOwnFirst && stored?.key === ownEntry!.key) entries.push(chunk[storedIndex++]!)
       if (isOwnFirst) {
         ownIndex++

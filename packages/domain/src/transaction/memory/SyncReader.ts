@@ -102,7 +102,8 @@ export class SyncReader implements Reader {
   private takeSnapshot(attempt: SyncAttempt, first: Key): void {
     const { transaction } = attempt
     if (holdsFromStart(transaction)) return this.holdFromStart(attempt)
-    // A single operation reads and commits in one step, so it needs no queue.
+    // A single operation reads and commits in one synchronous step. No other transaction can come in between, so it
+    // need not queue for its key.
     const queued =
       transaction.directOperation === undefined ? beforeFirstRead(this.engine, transaction, first) : undefined
     if (queued !== undefined) attempt.suspend(queued)
@@ -124,7 +125,7 @@ export class SyncReader implements Reader {
 
   /**
    * Called when the store has changed since the last read. If the read set is unchanged, the snapshot moves. Otherwise
-   * the attempt is abandoned, unless it is a reader's that should go on at its old version.
+   * the attempt is abandoned. But a long reader, or one with a retry policy, holds its old version and goes on there.
    */
   private moveForward(attempt: SyncAttempt): void {
     const conflict = this.conflictOf(attempt)
@@ -134,7 +135,8 @@ export class SyncReader implements Reader {
     }
     const { journal } = attempt
     journal.forgetUnread()
-    // Each move compares all reads, so a long transaction beside a writer would cost O(n^2).
+    // Each move compares all reads with the store. If another transaction keeps committing, a long attempt would move
+    // at each read, which costs O(n^2). So it holds the present version instead.
     if (!attempt.hasBodyEnded && readCount(journal) > maxShortReads) this.hold(attempt, this.sync.version)
     else attempt.snapshot.moveToStored(this.sync.version, -1)
   }

@@ -75,9 +75,12 @@ export class SyncCommitter implements Committer {
   }
 
   commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
+    // The body has failed, so nothing is written, and reads from memory need no check. `committed` only says that the
+    // caller may get the failure.
     if (Exit.isFailure(exit)) return committed
-    // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the
-    // hooks. So a pause that is near happens before the commit.
+    // Effect's scheduler pauses a fiber after a number of steps. If it did so right after the commit, an interruption
+    // could lose the items that the commit has taken, or skip the `onCommit` hooks. So if such a pause is near, the
+    // fiber yields now, before the commit.
     if (isPauseNear(attempt.transaction.fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined))
       return Effect.flatMap(Effect.yieldNow, () =>
         mayCommit(attempt, attempt.journal.hasWrites) ? this.commitNow(attempt) : Exit.succeed(false)
@@ -95,8 +98,8 @@ export class SyncCommitter implements Committer {
     const failure = commitSync(engine, attempt)
     if (failure !== undefined && !restartsAfter(attempt, failure)) return Exit.fail(failure)
     if (attempt.ending !== undefined) return Exit.succeed(false)
-    // The scheduler may pause this fiber before the transaction ends. A fork or a promise that wrote then would succeed,
-    // and its write would be lost.
+    // Close the attempt at once, because the scheduler may pause this fiber before the transaction ends. If a forked
+    // fiber or a promise wrote to the attempt during that pause, the write would seem to succeed, but be lost.
     attempt.active = false
     return committed
   }

@@ -2,8 +2,9 @@
  * One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it.
  *
  * A read gets the present cells from the store. It waits until the undo log has all commits between the held version
- * and that reply, and then undoes them. `Parts.ts` records how far the log has come for each range. The snapshot is
- * *lost* if the log can't get or keep these commits.
+ * and that reply, and then undoes them. For this, the keys of the snapshot are divided into ranges, its *parts*
+ * (`Parts.ts`). Each part records up to which version the log is complete for its keys. The snapshot, or one part, is
+ * *lost* if the log can't get or keep these commits. `loss` then has the error.
  */
 import * as Effect from "effect/Effect"
 import { constVoid } from "effect/Function"
@@ -22,12 +23,13 @@ import { type Part, Parts } from "./Parts.ts"
 import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
- * A read may wait for the stream of changes. In an outage the stream waits without end, but the read should fail. So
- * the read also sends an empty request to the store at this interval, in milliseconds.
+ * A read may have to wait for the stream of changes that fills the undo log. During an outage, that stream waits
+ * without end, but the read should fail. So a waiting read sends an empty request to the store at this interval, in
+ * milliseconds, and fails if that request does.
  */
 const probeMillis = 1000
 
-/** The backoff before a read is sent again to a member of the store that lags. */
+/** The delay before a read is repeated, if a replica that lags has answered it with too old a version. */
 const lagBackoff = /* @__PURE__ */ Schedule.spaced("5 millis")
 
 /** The store, as a snapshot reads it. */
@@ -40,8 +42,9 @@ export interface Interest {
   readonly ranges?: ReadonlyArray<Range> | undefined
   /** Without `ranges`: the channels that it has read so far. */
   readonly channels?: Iterable<Channel> | undefined
+  /** If this returns `false` for a key, the holder will never read it, so the undo log need not keep it. */
   readonly mayRead?: OpenSnapshot["mayRead"]
-  /** Follows all keys from the start, without waiting whether the snapshot needs them. */
+  /** Lets the stream of changes follow all keys from the start, instead of waiting until a read needs them. */
   readonly followsAtOnce?: boolean | undefined
 }
 
@@ -88,12 +91,12 @@ export class HeldVersion implements OpenSnapshot {
     return this.interest.mayRead?.(key) !== false && this.parts.serves(key)
   }
 
-  /** Returns the part that serves a range. From now on, the stream of changes follows its collection. */
+  /** Returns the part that contains a range. If that part is new, the stream of changes will follow its collection. */
   partFor(range: Range): Part {
     return this.parts.of(range, (part) => this.loss === undefined && this.owner.serve(part))
   }
 
-  /** The same for all of some reads. */
+  /** Like `partFor`, for each key and range of `reads`. */
   partsFor({ keys, ranges }: Reads): ReadonlyArray<Part> {
     return [...new Set([...keys.map(rangeOf), ...ranges].map((range) => this.partFor(range)))]
   }
@@ -108,7 +111,9 @@ export class HeldVersion implements OpenSnapshot {
     if (--this.holders <= 0) this.owner.close(this)
   }
 
-  /** Whether `cell` and `rangeIn` can undo what was read of a part at a version. */
+  /**
+   * Whether the undo log has all it needs to turn data of this part, read at `version`, into that of the held version.
+   */
   canUndo({ knownUpTo, loss }: Part, version: Version): boolean {
     const isLost = this.loss !== undefined || loss !== undefined
     return version === this.version || (this.version < version && version <= knownUpTo && !isLost)
@@ -131,9 +136,11 @@ export class HeldVersion implements OpenSnapshot {
   undo(source: Source, reads: Reads, given: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const { version } = this
     const { keys, ranges } = reads
+    // Register the parts now, so that the stream of changes follows them even if this reply needs no undoing.
     this.partsFor(reads)
     return Effect.flatMap(this.unlessOlder(source, reads, given), (reply) => {
       if (reply.version === version) return Effect.succeed({ ...reply, version })
+      // A cell that was last written at or before the held version is right as it is, and needs no wait for the log.
       const inDoubt = { keys: keys.filter((_, i) => !isOfVersion(reply.cells[i], version)), ranges }
       return this.whenKnown(source, inDoubt, reply.version, () => {
         const cells = keys.map((key, i) => this.cell(key, reply.cells[i]))
@@ -151,9 +158,9 @@ export class HeldVersion implements OpenSnapshot {
   }
 
   /**
-   * Returns a reply at the held version or a later one. An older reply may answer an earlier request, or come from a
-   * member of the store that lags, so this reads again. If the store has really gone back, or has begun a new epoch,
-   * the snapshot is lost.
+   * Returns a reply at the held version or a later one. If `reply` is older, this reads again: the reply may belong to
+   * a request that was sent before the snapshot was taken, or come from a replica that lags. If the store has really
+   * gone back, or has begun a new epoch, the snapshot is lost.
    */
   private unlessOlder(source: Source, reads: Reads, reply: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const isOlder = ({ version }: ReadReply) => version < this.version && epochOf(version) === epochOf(this.version)
@@ -181,8 +188,9 @@ export class HeldVersion implements OpenSnapshot {
   }
 
   /**
-   * To pass newer keys in few round trips, `rest` asks for more entries than are wanted. If their values are large, the
-   * store refuses that response, and no lower limit of the caller would help. So the read then asks for fewer.
+   * Continues a range read whose limit was used up by keys that are newer than the held version. To get past such keys
+   * in few round trips, `rest` asks for more entries than are wanted. If their values are large, the store refuses the
+   * response as too large. The caller could not avoid that by a lower limit, so this method then asks for fewer itself.
    */
   private readRest(source: Source, rest: Range, wanted: number): Effect.Effect<ReadonlyArray<Entry>, StoreError> {
     const { limit = wanted } = rest

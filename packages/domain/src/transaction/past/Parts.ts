@@ -2,9 +2,10 @@
  * Records for which keys of a snapshot the undo log is complete, and up to which version. Each `HeldVersion` has one
  * `Parts`.
  *
- * A *part* is a range of keys with that version. A scan has a part for each of its ranges. A transaction gets a part
- * for each collection when it first reads there. Its body may read any other collection later, so it also has a
- * *reserve*: a part of all keys. A new part begins at the version that the reserve has reached.
+ * A *part* is a range of keys, together with the version up to which the log is complete for them (`knownUpTo`). A scan
+ * has a part for each of its ranges. A transaction gets a part for each collection when it first reads there. Its body
+ * may read any other collection later, so it also has a *reserve*: a part of all keys. A new part begins at the version
+ * that the reserve has reached.
  *
  * A part is *lost* if the log will never get a commit that the part needs. Parts are lost one by one, so a gap in one
  * collection ends only the reads of that collection.
@@ -41,9 +42,9 @@ const partOf = ({ end, start }: Range, knownUpTo: Version, loss?: SnapshotLoss):
 export class Parts {
   /** The parts that are being read, and are not lost. */
   read: ReadonlyArray<Part>
-  /** A scan has none. */
+  /** Only a transaction has a reserve. A scan names all its ranges in advance. */
   readonly reserve: Part | undefined
-  /** Ranges that no part serves any more, not even one that contains them. */
+  /** The ranges that are lost. A read that overlaps one of them fails, even if a larger part contains the read. */
   private readonly holes: Array<Part> = []
 
   constructor(version: Version, ranges: ReadonlyArray<Range> | undefined) {
@@ -75,14 +76,19 @@ export class Parts {
     return ((reserve !== undefined && reserve.loss === undefined) || has(read, key)) && !has(holes, key)
   }
 
-  /** Called when the log will never get the commit after a version. */
+  /**
+   * Called when the log will never get the commit that follows `version`. Loses each part that still needs that commit.
+   */
   loseAfter(version: Version, loss: SnapshotLoss): void {
     for (const part of this.live) if (part.knownUpTo <= version) part.loss = loss
     this.holes.push(...this.read.filter((part) => part.loss !== undefined))
     this.read = this.read.filter((part) => part.loss === undefined)
   }
 
-  /** Called when the log lacks cells of a range. With `after`, only those of the commit after this version. */
+  /**
+   * Called when the log lacks cells of a range. Marks that range as lost. If `after` is given, only the cells of the
+   * commit that follows this version are missing, so parts that have come further already are not affected.
+   */
   loseRange(range: Range, loss: SnapshotLoss, after: Version = Infinity): void {
     const isHit = this.live.some((part) => overlaps(part, range) && part.knownUpTo <= after)
     if (!isHit || this.holes.some((hole) => contains(hole, range))) return

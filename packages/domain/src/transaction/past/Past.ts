@@ -37,8 +37,9 @@ import type { Part } from "./Parts.ts"
 import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
- * A short reader seldom needs the stream. A long one must follow it before the store forgets its version. So the stream
- * starts when a read needs it, or when a part has waited for one to two such intervals.
+ * A short reader seldom needs the stream of changes, so the stream does not start at once. But for a long reader, it
+ * must start before the store forgets the reader's version. So it starts when a read needs it, or when a part has been
+ * open for one to two of these intervals, in milliseconds.
  */
 const checkMillis = 50
 
@@ -54,7 +55,10 @@ export interface PastOptions {
   readonly onOpen?: (name: Interest["name"]) => HeldVersion["onEnd"]
 }
 
-/** The bytes of a value may be a view of a whole response, which the log would keep alive without counting it. */
+/**
+ * Copies a cell for the undo log. The bytes of a value may be a view into the buffer of a whole response. Without the
+ * copy, the log would keep that buffer alive, and count only the value.
+ */
 const copyOf = ({ value, version }: Cell): Cell => ({ value: new Value(new Uint8Array(value.bytes)), version })
 
 export class Past implements Owner {
@@ -68,7 +72,10 @@ export class Past implements Owner {
   readonly log: UndoLog<HeldVersion>
   private readonly options: PastOptions
   private readonly sync: SyncLane | undefined
-  /** For a store in memory: the version of the last commit in the log, and the end of its watch. */
+  /**
+   * For a store in memory: the version of the last commit in the undo log, and the function that stops watching the
+   * store.
+   */
   private watched: { version: Version; readonly stop: () => void } | undefined = undefined
   /** For other stores: what the stream has brought so far. */
   private followed: FollowedChanges | undefined = undefined
@@ -104,7 +111,8 @@ export class Past implements Owner {
 
   close(snapshot: HeldVersion, loss?: SnapshotLoss): void {
     if (!this.log.snapshots.has(snapshot)) return
-    // A fiber that has outlived its transaction may still read.
+    // The snapshot gets a `loss` even if it ends normally. A fiber that has outlived its transaction may still read
+    // from it, and must get an error.
     snapshot.loss = loss ?? hasEnded
     snapshot.onEnd?.(loss?.error)
     this.log.close(snapshot)
@@ -165,11 +173,15 @@ export class Past implements Owner {
     this.addNewCommits(sync)
     this.log.open(snapshot)
     this.watched ??= { version: sync.version, stop: sync.watch(() => this.addNewCommits(sync)) }
+    // Go back to the snapshot's version, so that `catchUp` adds all commits since then to the undo log.
     this.watched.version = snapshot.version
     this.catchUp(snapshot)
   }
 
-  /** Lets a snapshot undo the present of a store in memory. A watcher before ours may have resumed its reader. */
+  /**
+   * For a store in memory: adds all commits up to the present to the undo log. A reader calls this although the log
+   * watches the store, because an earlier watcher of a commit may have resumed the reader before ours was called.
+   */
   catchUp(snapshot: HeldVersion): void {
     this.addNewCommits(this.sync!)
     for (const part of snapshot.parts.live) part.knownUpTo = this.sync!.version
@@ -212,7 +224,11 @@ export class Past implements Owner {
     return true
   }
 
-  /** Returns the parts that the stream must serve. The reserve is among them once the store's log can't replace it. */
+  /**
+   * Returns the parts that the stream must serve. The reserve is usually left out, because the stream can still catch
+   * up on any collection from the store's own log. It is included once the store may soon forget the snapshot's
+   * version.
+   */
   private wantedOf({ interest, parts, version }: HeldVersion): ReadonlyArray<Part> {
     return version < this.expiring || interest.followsAtOnce === true || parts.read.length === 0
       ? parts.live
@@ -223,14 +239,20 @@ export class Past implements Owner {
     return [...this.log.snapshots].flatMap((snapshot) => this.wantedOf(snapshot))
   }
 
-  /** Follows the parts that the previous call has seen already. Returns whether there are others. */
+  /**
+   * Runs every `checkMillis` while parts wait for the stream. Restarts the stream if a part has been waiting since the
+   * previous call. Returns whether parts still wait.
+   */
   private check(): boolean {
     if ([...this.unfollowed.values()].includes(true)) this.follow()
     for (const part of this.unfollowed.keys()) this.unfollowed.set(part, true)
     return (this.isChecking = this.unfollowed.size > 0)
   }
 
-  /** Snapshots may overlap for ever. Their stream must not keep the ranges of all that it has ever served. */
+  /**
+   * Restarts the stream after `lingerMillis`, if it then follows ranges that no open snapshot needs. As long as
+   * snapshots overlap in time, the stream never stops, and would otherwise keep every range that it has ever served.
+   */
   private narrowLater(): void {
     if (this.isLingering) return
     this.isLingering = true
@@ -255,7 +277,8 @@ export class Past implements Owner {
     const run = Stream.runForEachArray(changes, (all) => Effect.sync(() => this.receive(followed, all)))
     const end = (cause: Cause.Cause<StoreError>) =>
       Effect.sync(() => this.followed === followed && this.closeAll({ error: errorOf(cause) }))
-    // A server limits the streams of its clients, so the last one ends first.
+    // A server limits how many streams a client may have. So the new stream starts only after the previous one has
+    // ended.
     const steps = [Effect.yieldNow, last === undefined ? Effect.void : Fiber.await(last), run]
     const untilEnded = Effect.andThen(Effect.all(steps), Effect.failCause(Cause.empty))
     this.fiber = this.options.fork(Effect.exit(Effect.onError(untilEnded, end)))
@@ -298,7 +321,10 @@ export class Past implements Owner {
       for (const collection of collections) this.loseRange(snapshot, keysOfCollection(collection), loss, from)
   }
 
-  /** A newer snapshot may need none of the commits that are missing, and neither may a part that was followed earlier. */
+  /**
+   * Called when the commits after `version` are missing. Only the parts that have not got past `version` are lost. A
+   * newer snapshot may need none of these commits, and an earlier stream may have brought them for some part.
+   */
   private loseAfter(version: Version, loss: SnapshotLoss): void {
     for (const snapshot of this.log.snapshots) {
       snapshot.parts.loseAfter(version, loss)

@@ -42,7 +42,10 @@ import { Holds } from "./Holds.ts"
  */
 const maxAwaitedCommits = 8
 
-/** On a store on this host, `prefetch` skips up to so many ranges. The reads themselves get them from the cache. */
+/**
+ * On a store on this host, a `prefetch` of at most this many ranges does not fetch them. The read cache of such a store
+ * can usually answer when the ranges are read.
+ */
 const maxNearRanges = 2
 
 export class AsyncReader implements Reader {
@@ -81,16 +84,21 @@ export class AsyncReader implements Reader {
    * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's ending.
    */
   private distrustsCacheAfter({ journal, transaction }: Attempt, ending: Abort): boolean {
+    // A member of a turn can trust the cache, because the reply that granted the turn has brought it up to date.
     if (contenderIn(transaction)?.turn !== undefined && ending._tag !== "Restart") return false
     if (ending._tag !== "Conflict" && ending._tag !== "WrongGuess") return true
-    // A reader would need a round trip to check the cache anyway.
+    // A writer can use the cache if it has the new values already. A reader asks the store anyway, because it would
+    // otherwise need that round trip at its end, to check what it has read from the cache.
     if (journal.hasWrites && this.hasValuesAfter(ending)) return false
     // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
     // this host is an exception, because its cache has caught up by now.
     return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
   }
 
-  /** Whether the response that has shown a loss has also brought the new values. The cache is then as new as that response. */
+  /**
+   * Whether the response that reported a conflict with another process has also put the new values of all changed keys
+   * into the read cache. The cache is then as new as that response.
+   */
   private hasValuesAfter({ keys, local, ranges }: OutdatedRead): boolean {
     const hasValue = ({ actual = 0, key }: OutdatedRead["keys"][number]) => {
       const cell = this.readCache?.cell(key)
@@ -118,7 +126,8 @@ export class AsyncReader implements Reader {
   hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: OutdatedRead): boolean {
     if (cause !== undefined) return false
     if (snapshot.hasAssumptions || keys.some(({ key }) => this.absentKeys.has(key))) return true
-    // `local` is an estimate. But a commit of this process that has overwritten a read is a conflict for certain.
+    // `local` is only an estimate of who has caused the conflict. If a commit of this process has really overwritten
+    // one of the reads, the conflict is certain, and no wrong guess.
     return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)
   }
 
@@ -185,6 +194,8 @@ export class AsyncReader implements Reader {
     this.beginRead(attempt, key)
     const { speculativeReads } = this
     const written = speculativeReads.unacknowledged.get(key)
+    // The pending commit, if any, whose effect on this key can't be read yet, so that the read must wait for its
+    // outcome.
     const unreadable =
       speculativeReads.unacknowledged.deletesRangeWith(key) ??
       (written === undefined || speculativeReads.isReadable(written.pending)
@@ -247,6 +258,7 @@ export class AsyncReader implements Reader {
     const { rows } = speculativeReads
     if (rows.has(key)) return true
     const { fetched, version } = attempt.snapshot
+    // Remember how often the rows had overflowed when this attempt first missed one (see `Fetched.overflows`).
     const since = (fetched.overflows ??= rows.overflows)
     const own = fetched.cells.get(key)
     if (own !== undefined) {
@@ -291,6 +303,7 @@ export class AsyncReader implements Reader {
       this.fetcher.fetch(attempt, { keys: [], ranges: [range] }, writer)
     }
     const found = this.rowsOf(attempt, range) ?? this.awaitRows(attempt, undefined, range)
+    // A pending commit may write keys in this range that only the store can tell, as an append does.
     const { end, start } = readPartOf(range, found)
     const appender = speculativeReads.unacknowledged.writesUnknownKeys(start, end, speculativeReads.version)
     if (appender !== undefined) this.awaitUnreadable(attempt, appender, { start, end })
@@ -348,6 +361,7 @@ export class AsyncReader implements Reader {
       if (speculativeReads.findUnreadable(missing.start, missing.end) !== undefined) return undefined
       const cached = this.cachedRange(attempt, missing, cacheVersion)
       if (cached === undefined) return undefined
+      // If the cache also knows the first entry after the missing part, the empty stretch up to it is known, too.
       const after = firstAfter(missing, this.engine.user)
       const next = this.cachedRange(attempt, after, cacheVersion)
       const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, after, next)
@@ -465,8 +479,8 @@ export class AsyncReader implements Reader {
   private speculate(attempt: AsyncAttempt): boolean {
     const { groupCommit, speculativeReads } = this
     if (this.holds.insteadOfCheck(attempt)) attempt.startOver()
-    // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
-    // whose reply is still on its way. The outcome of that commit will tell.
+    // A read may have shown the attempt a version that is newer than the lineage knows. That need not be a foreign
+    // commit: it may be a commit of this process whose reply is still on its way. So wait for that reply first.
     const unanswered = groupCommit.mayHaveMade(attempt.version)
     if (unanswered !== undefined) this.awaitOutcome(attempt, unanswered)
     if (!this.moveToNewest(attempt)) return false
@@ -492,8 +506,9 @@ export class AsyncReader implements Reader {
    * Suspends the operation until a pending commit has an outcome, because only the store can tell what that commit
    * writes in a range, or at which version.
    *
-   * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
-   * waits count as a conflict. Conflicts earn a reader a snapshot, and a writer priority.
+   * If a busy writer keeps changing the range, its next such commit is pending by then, and the read could wait for
+   * ever. So more than `maxAwaitedCommits` waits count as a conflict. After enough conflicts, a reader holds its
+   * version, and a writer gets priority.
    */
   private awaitUnreadable(attempt: AsyncAttempt, pending: PendingCommit, { end, start }: Range): never {
     const awaited = (attempt.snapshot.awaitedCommits ??= new Set()).add(pending.position)
@@ -509,8 +524,9 @@ export class AsyncReader implements Reader {
   // Prefetching ------------------------------------------------------------------------------------------------------
 
   /**
-   * Like `prefetch`, before the only operation of a transaction has run. Leaves to the operation what may need no call:
-   * a key that a pending commit writes, and all reads of a store on this host.
+   * Like `prefetch`, for a transaction that is one operation, before that operation has run. Calls `next` when the data
+   * has arrived. It fetches nothing if the operation may do without a round trip: if a pending commit writes one of the
+   * keys, or if the store is on this host.
    */
   fetchFirst<A>(
     attempt: AsyncAttempt,
@@ -546,7 +562,8 @@ export class AsyncReader implements Reader {
     if (first === undefined) return
     const contender = contenderIn(attempt.transaction)
     const isMember = contender?.turn !== undefined
-    // Until a member holds its spots, the members before it would outdate what it fetches.
+    // A member of a turn first waits until it holds its spots. If it fetched before that, the members ahead of it would
+    // still overwrite what it has fetched.
     if (isMember) for (const read of [...unread, ...ranges]) contender.willRead(read)
     this.beginRead(attempt, first, { keys: unread, ranges })
     const hasRows = isMember && ranges.some((range) => this.startsWithRows(attempt, range))
@@ -567,8 +584,9 @@ export class AsyncReader implements Reader {
     if (attempt.snapshot.state === "speculative") return { keys, ranges }
     const fetched = attempt.snapshot.fetchedIfAny
     const version = this.cacheVersion(attempt)
-    // The cache of a file reads a range from the file, and keeps no result. Asking it here would read the range twice.
-    // If it fails later, the operation runs again, which is cheap for a few ranges.
+    // The read cache of a file store reads a range from the file each time, and does not keep the result. Asking it
+    // here would read the range twice, so the range simply counts as known. If the cache can't answer later, the
+    // operation is suspended and runs again, which is cheap for a few ranges.
     const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxNearRanges
     const isKnown = (range: Range) =>
       isNear ||

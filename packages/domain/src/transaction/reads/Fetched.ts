@@ -20,7 +20,7 @@ export interface Origin extends ReadPoint {
   readonly wasAwaited: boolean
 }
 
-/** `shortLived.ts` says why this is a class. */
+/** A fetched cell, and how it was fetched. `shortLived.ts` says why this is a class and no object literal. */
 class FetchedCell {
   readonly cell: Cell | undefined
   readonly origin: Origin
@@ -76,7 +76,7 @@ export class Fetched {
     }
   }
 
-  /** Channels that together have all that was fetched. As in `Journal.readChannels`, only the first use looks at all. */
+  /** The channels of all fetched and expected data. The first use computes the set, and `add` keeps it up to date. */
   get channels(): ReadonlySet<Channel> {
     return (this.cachedChannels ??= channelsOfReads(this.all))
   }

@@ -6,8 +6,8 @@
  * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one iteration of the
  * scheduler, and those that the attempt is expected to make.
  *
- * A reply may move the snapshot, which is right only for the read set that the request was made for. So the attempt
- * reads nothing new while its request is in flight.
+ * A reply may move the snapshot to a newer version. That decision is made for the read set as it was when the request
+ * was sent, and would be wrong for later reads. So the attempt reads nothing new while its request is in flight.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -51,9 +51,9 @@ export class Fetcher {
   /** Requests for speculative rows, by `loadName`. All attempts that miss the same rows wait for one request. */
   private readonly loading = new Map<string, Fetch>()
   /**
-   * The store may refuse a shared request because of one read: a corrupted cell, or too large a reply. Only the
-   * operation that made this read should fail. So after each refusal, the attempt's requests hold half as many
-   * operations. This map has that limit for each such attempt.
+   * The store may refuse a whole request because of one read in it, such as that of a corrupted cell, or one whose
+   * reply is too large. Only the operation that made this read should fail. So after each refusal, the attempt's next
+   * request may combine only half as many operations. This map has that limit for each attempt that was refused.
    */
   private readonly maxOperations = new WeakMap<AsyncAttempt, number>()
 
@@ -147,7 +147,10 @@ export class Fetcher {
     return this.engine.backend.read(request)
   }
 
-  /** Fixes an empty snapshot by these reads, and keeps their data. The attempt must have only one fiber. */
+  /**
+   * Makes the first reads of an attempt, whose snapshot is still empty. Sets the snapshot to the version of the reply,
+   * keeps the data, and calls `next`. The attempt must have only one fiber.
+   */
   readFirst<A>(
     attempt: AsyncAttempt,
     reads: Reads,
@@ -161,7 +164,9 @@ export class Fetcher {
       this.groupCommit.noticeVersion(reply.version)
       attempt.snapshot.moveToStored(reply.version, position)
       this.leaveOldEpoch(attempt, reply.version)
-      // A commit that was queued meanwhile may write these keys. An operation that missed it and wrote would conflict.
+      // This process has queued a commit while the request was in flight, and that commit may write these keys. So the
+      // cells are only kept as fetched data. The operation's reads then look at the pending commits first, instead of
+      // using values that would lead to a conflict.
       if (this.speculativeReads.position !== lastQueued) {
         this.keep(attempt, reads, noReads, reply, noReads, position)
         return next()
@@ -205,8 +210,8 @@ export class Fetcher {
   }
 
   /**
-   * For a snapshot of which this process can't tell whether it is still valid. An attempt that may hold its version
-   * does so (`Holds.ts`). Any other has the store check its reads.
+   * Called if this process can't tell whether the attempt's reads are still valid at a newer version. An attempt that
+   * may hold its version does so (`Holds.ts`). Any other attempt has the store check its reads.
    */
   private checkOrHold(attempt: AsyncAttempt, wanted: Reads): Effect.Effect<void, StoreError> {
     return this.holds.whenInDoubt(attempt) ? Effect.void : Effect.asVoid(this.check(attempt, wanted))
@@ -234,9 +239,10 @@ export class Fetcher {
   /**
    * Fetches `wanted` and the expected reads at the snapshot's version. If the snapshot is empty, the reply fixes it.
    *
-   * `position` is that of the last commit of this process that the reply includes. By default these are all commits
-   * with an outcome. An attempt that stays at an old snapshot passes the position of that snapshot. The commit that has
-   * overwritten its read may still fail, and the snapshot must then be compared with all commits since.
+   * `position` is that of the last commit of this process that the reply includes. By default, the reply includes all
+   * commits that have an outcome. But an attempt may stay at an old snapshot, because a pending commit has overwritten
+   * one of its reads. It then passes the position of that snapshot. The pending commit may still fail, and the attempt
+   * go on. Its reads must then be compared with all commits since the snapshot.
    */
   private readAtSnapshot(
     attempt: AsyncAttempt,
@@ -265,8 +271,9 @@ export class Fetcher {
   }
 
   /**
-   * Returns the keys that have changed between the snapshot and a newer reply. A read cache may know only some channels.
-   * That is enough if they have all that the attempt has read or fetched.
+   * Returns the keys that have changed between the snapshot and a newer reply. If the reply does not name them, the
+   * read cache may know them. The cache follows only some channels, so it can answer only if these cover all that the
+   * attempt has read or fetched.
    */
   private changedSince(attempt: AsyncAttempt, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
     if (typeof reply.changed === "object") return reply.changed
@@ -276,6 +283,10 @@ export class Fetcher {
     return commits.length === 0 ? "unknown" : [...new Set(commits.flat())]
   }
 
+  /**
+   * Returns the keys of each commit between two versions, from the read cache. An empty result means that they are
+   * unknown.
+   */
   private recentKeys(from: Version, to: Version, channels: ReadonlyArray<Channel>, cells?: number): RecentKeys {
     return to > from ? (this.engine.backend.readCache?.recentKeys?.(from, to, channels, cells) ?? []) : []
   }
@@ -304,8 +315,8 @@ export class Fetcher {
   }
 
   /**
-   * Keeps the data for `wanted` and `ahead`. The reply first answers the reads in the fifth argument, which are
-   * skipped.
+   * Stores the data of a reply in the attempt's `Fetched`. The request has asked for three groups of reads, in this
+   * order: those of the fifth argument, then `wanted`, then `ahead`. The answers to the first group are skipped.
    */
   private keep(
     { snapshot: { fetched, version } }: AsyncAttempt,
@@ -337,8 +348,8 @@ export class Fetcher {
   private loadRows(attempt: AsyncAttempt, fetch: Fetch, wanted: Reads): Effect.Effect<void, StoreError> {
     const { rows, unacknowledged } = this.speculativeReads
     const { fetched } = attempt.snapshot
-    // A single key is loaded as a range, because ranges come with the first row after them. That row proves that all
-    // keys in between are absent. So a series of inserts with rising keys needs only one request.
+    // A single key is loaded as a range, because for each range this request also fetches the first row after it. That
+    // row proves that all keys in between are absent. So a series of inserts with rising keys needs only one request.
     const own = sizeOf(wanted) === 1 ? { keys: [], ranges: [...wanted.keys.map(rangeOf), ...wanted.ranges] } : wanted
     const all = concat(own, this.ahead(attempt, fetched.expected, wanted))
     const keys = all.keys.filter((key) => !rows.has(key) && unacknowledged.get(key)?.isKnown !== true)
@@ -357,8 +368,9 @@ export class Fetcher {
       const { groupCommit, speculativeReads } = this
       const { version } = reply
       groupCommit.noticeVersion(version)
-      // The reply is newer than the lineage, perhaps because it includes a batch in flight. Pending additions would
-      // then count twice. So the rows are added only after that batch has its outcome.
+      // The reply may be newer than the lineage because it already includes a batch of this process that is still in
+      // flight. The additions of that batch would then count twice: once in the reply, and once as pending writes. So
+      // the rows are added only after that batch has its outcome.
       const sent = groupCommit.mayHaveMade(version)
       if (sent !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(sent), () => add(reply))
       keys.forEach((key, i) => speculativeReads.addCell(key, reply.cells[i], version, since))
@@ -378,8 +390,8 @@ export class Fetcher {
 
   /** Returns the first part of a range that the speculative rows lack. */
   missingPart(range: Range): Range {
-    // Asks for one more row for each pending commit. In a busy queue, about as many transactions will want the next
-    // rows soon. So will those in line for the range.
+    // Ask for more rows than this read needs: one for each pending commit, and one for each transaction that waits in
+    // line for the range. In a busy queue, about that many transactions will soon want the next rows.
     const more = this.groupCommit.openCount + this.engine.line.countFor(range.start)
     const limit = range.limit === undefined ? undefined : range.limit + more
     const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
@@ -408,7 +420,8 @@ export class Fetcher {
    */
   checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
-    // The version alone would not tell whether the reads have changed.
+    // If the read cache won't learn which keys have changed in these channels, a newer version alone says nothing about
+    // the reads. So read them again at once, which saves a round trip.
     if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false && !isLargeReader(attempt))
       return Effect.asVoid(this.check(attempt))
     return Effect.flatMap(this.request(attempt, noReads), ({ version }) => {
@@ -522,8 +535,8 @@ export const firstAfter = ({ end, start }: Range, user: string | undefined): Ran
 
 /**
  * Returns the range in which all rows are known, from the reply to `range` and to its `firstAfter`. If `range` was not
- * cut at its limit, that reaches up to the next row. Ranges that are read repeatedly often end a little later each
- * time, like the due items of a queue. They then need no further request.
+ * cut at its limit, the result reaches up to the next row. That helps with ranges that are read repeatedly and end a
+ * little later each time, like the due items of a queue. They then need no further request.
  */
 export const knownPartOf = (
   range: Range,

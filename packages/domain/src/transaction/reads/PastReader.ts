@@ -36,17 +36,25 @@ import { givenVersionOf, type HeldVersion, type Source } from "../past/HeldVersi
 import { lostInEpoch, type SnapshotLoss } from "../past/snapshotErrors.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 
-/** An attempt without a read set forgets what it has fetched when that has more bytes than this. */
+/**
+ * An attempt that keeps no read set (`readOnly`) drops the data that it has fetched once that exceeds this many bytes.
+ */
 const maxKeptBytes = 2 * 1024 * 1024
 
-/** Limits of an attempt whose requests keep the read cache warm. A range that had to be fetched counts twice. */
+/**
+ * `droppedFromCache` applies only to an attempt that has made at most this many reads, of at most this many bytes. A
+ * range that had to be fetched counts as two reads.
+ */
 const maxRefreshedReads = 64
 const maxRefreshedBytes = 256 * 1024
 
 /** Estimated memory of a fetched cell or range besides its key and value, in bytes. */
 const cellBytes = 400
 
-/** Each check costs the whole read set. An attempt that has lost so many snapshots stops checking, so that it surely ends. */
+/**
+ * After each lost snapshot, `check` reads the whole read set again. An attempt that has lost more snapshots than this
+ * gives up instead, so that it can't go on checking for ever.
+ */
 const maxChecks = 256
 
 export class PastReader implements HeldReads {
@@ -152,7 +160,10 @@ export class PastReader implements HeldReads {
     return true
   }
 
-  /** In a busy store, each reply moves the cache past the held version. Its ranges still serve if they are unchanged since. */
+  /**
+   * Whether the attempt has the range, or can take it from the read cache. In a busy store, the cache is usually newer
+   * than the held version. A cached range can still be used if no commit since then has changed it.
+   */
   private hasRange(range: Range): boolean {
     const { held } = this
     const { readCache } = this.engine.backend
@@ -160,13 +171,16 @@ export class PastReader implements HeldReads {
     if (held === undefined || readCache === undefined) return false
     const version = readCache.version()
     const isSame = version === held.version
-    // The cache of a file would read the range from the file, and most likely in vain.
+    // The read cache of a file store would have to read the range from the file, and the result would most likely be of
+    // no use at the held version.
     if (!isSame && (version < held.version || this.engine.backend.capabilities.reach === "host")) return false
     const entries = readCache.range(range)
     if (entries === undefined) return false
     const { end, start } = readPartOf(range, entries)
+    // `[[]]` stands for a commit without keys: nothing has changed. An empty list means that the changes are unknown.
     const commits = isSame ? [[]] : (readCache.recentKeys?.(held.version, version, [channelOf(range)]) ?? [])
     if (commits.length === 0 || commits.some((keys) => keys.some((key) => start <= key && key < end))) return false
+    // Called for its side effect: the snapshot now counts this collection among those that it reads.
     held.partFor(range)
     this.keepRange(range, entries)
     return true
@@ -184,7 +198,10 @@ export class PastReader implements HeldReads {
 
   // The store --------------------------------------------------------------------------------------------------------
 
-  /** Also fetches what earlier attempts have read, unless the store then refuses the request. */
+  /**
+   * Fetches the missing data, and also what earlier attempts have read. If the store refuses that larger request, this
+   * succeeds without data. The operation then runs again, and asks only for what it needs.
+   */
   private fetch(missing: Reads): Effect.Effect<void, StoreError> {
     const { attempt, checks } = this
     if (this.lost !== undefined) return Effect.void
@@ -206,14 +223,18 @@ export class PastReader implements HeldReads {
     })
   }
 
-  /** If the attempt is aborted, its operation ends when it runs again. */
+  /**
+   * Ends the attempt after its snapshot is lost: either with the error of the loss, or by aborting it. In the second
+   * case this succeeds, and the suspended operation notices the abort when it runs again.
+   */
   private end(loss: SnapshotLoss): Effect.Effect<void, StoreError> {
     return endAfterSnapshotLoss(this.attempt, loss) === loss.error ? Effect.fail(loss.error) : Effect.void
   }
 
   /**
-   * Moves the attempt to the present, if its reads are unchanged there. The first reply fixes the new version. That request
-   * also has the `wanted` reads, so an attempt gets on even if it loses each snapshot at once.
+   * Called after the snapshot was lost. Reads the whole read set again, and moves the attempt to the present if nothing
+   * has changed. The first reply of this check fixes the new version. That request also fetches the `wanted` reads, so
+   * the attempt makes progress even if each new snapshot is lost at once.
    */
   private check(loss: SnapshotLoss, wanted: Reads): Effect.Effect<void, StoreError> {
     const { attempt, source } = this
@@ -252,7 +273,10 @@ export class PastReader implements HeldReads {
     })
   }
 
-  /** The first reply fixes the version. It must have the commits that this process has queued before the attempt. */
+  /**
+   * Sends the attempt's first request, whose reply fixes the version to hold. That version must include the commits
+   * that this process has queued before the attempt began, so this waits for their outcomes first.
+   */
   private readFirst(reads: Reads): Effect.Effect<ReadReply | undefined, StoreError> {
     const { attempt, groupCommit } = this
     const { snapshot } = attempt
@@ -283,9 +307,11 @@ export class PastReader implements HeldReads {
   /**
    * Returns earlier reads of this attempt that the read cache has dropped, so that the next request fetches them again.
    *
-   * A small reader, such as a page of a feed, is fast if the cache has all its reads. If it needs a round trip for each
-   * read, writers change its first reads before it ends. The next call of that reader would then be just as slow.
-   * Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without this.
+   * A small read-only transaction, such as one for a page of a feed, is fast if the cache has all its reads. If it
+   * needs a round trip for each read, it takes so long that writers change its first reads, and the cache drops them,
+   * before it ends. The next call of the same transaction would then be just as slow. Fetching them again breaks that
+   * cycle. Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without
+   * this.
    */
   private droppedFromCache(): Reads {
     const { capabilities, readCache } = this.engine.backend

@@ -1,9 +1,10 @@
 /**
- * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so the
- * commit validates it. A wrong one costs an attempt, but is no conflict. Only a first attempt guesses, and none on a
- * store in memory, or that holds its version.
+ * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so
+ * the commit validates it. After a wrong guess the transaction runs again, but that does not count as a conflict. Only
+ * the first attempt of a transaction guesses. It does not guess on a store in memory, nor if it holds its version.
  *
- * No error follows from a guess. An attempt that has guessed either commits writes, or runs again without guessing.
+ * The caller never gets an error because of a wrong guess. An attempt that has guessed either commits writes, or runs
+ * again without guessing.
  */
 import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -28,7 +29,7 @@ export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
   !attempt.transaction.keepsSnapshot &&
   attempt.snapshot.past === undefined
 
-// The cast is right, because no other reader opens such a snapshot.
+// The cast is right, because only an `AsyncReader` opens the snapshot of an `AsyncAttempt`.
 export const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
 
 const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on a guess" }
@@ -60,7 +61,10 @@ const noteAssumption = (attempt: AsyncAttempt): void => {
   attempt.snapshot.hasAssumptions = true
 }
 
-/** Returns a cell that was read, for a later `assume`. Never waits: `undefined` if it came from a pending commit. */
+/**
+ * Returns a cell that the attempt has read, so that the caller can pass it to `assume` in a later transaction. Returns
+ * `undefined` if the cell came from a pending commit, instead of waiting for that commit.
+ */
 export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
   const entry = asAttempt(tx).root.journal.find(key)
   return entry?.dependsOn === undefined ? entry?.base : undefined
@@ -82,7 +86,11 @@ export const assume = (tx: TxView, key: Key, cell: Cell | undefined): void => {
   noteAssumption(attempt)
 }
 
-/** Like `assume`, for empty ranges. Returns `false` if the operation must read them instead, also where that is cheap. */
+/**
+ * Guesses that some ranges are empty, as `assume` does for a cell. Returns `false` if the operation must read them
+ * instead: if no guess is allowed, if this process is writing there, or if the store is on this host, where a read is
+ * cheap.
+ */
 export const assumeEmpty = (tx: TxView, ranges: ReadonlyArray<Range>): boolean => {
   const attempt = asAttempt(tx)
   if (!mayGuess(attempt) || attempt.engine.backend.capabilities.reach === "host") return false
@@ -142,7 +150,10 @@ export class StableRange {
     return entries.map(({ cell, key }) => ({ key, value: cell.value }))
   }
 
-  /** A store checks a range that was read by its recent commits, which is cheaper than comparing the entries. */
+  /**
+   * Whether the range can be read without a round trip. A real read is then better than a guess. The store can validate
+   * a real read by looking at its recent commits, while for a guess it must compare the entries.
+   */
   private isInMemory(attempt: AsyncAttempt): boolean {
     if (attempt.engine.backend.capabilities.reach === "host" || this.inReadSet(attempt) !== undefined) return true
     return readerOf(attempt).isCached(attempt, this.range)

@@ -50,7 +50,8 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown> & InSto
  */
 const openThenRun = <A>(self: OperationEffect<A>, opening: Opening<any>, engine: Engine) => {
   const { opened } = engine
-  // A release whose Schema does not fit the store fails here, before any transaction could count that.
+  // If the Schema of this release does not fit the store, the opening fails. No transaction has begun then that would
+  // count the failure, so it is reported here.
   const open = Effect.onError(opening.open, (cause) => Effect.sync(() => engine.reporter?.failed(labelOf(self), cause)))
   return Effect.flatMap(outsideTransactions(open), () => {
     // If the store has begun a new epoch meanwhile, the opening may be lost. It is not recorded then, so the operation
@@ -90,9 +91,13 @@ const Impl = OperationImpl as unknown as new <A>(
 
 /**
  * Makes an effect that runs `run` in the current transaction, or in one of its own. `run` may be called many times. It
- * fails by throwing a `StoreError`, and waits by throwing `retry` (see `TxView.ts`). `label` is for spans and messages,
- * after the name of the opening. `opening.open` runs once per store first. While it fails, every operation fails the
- * same way. On a store in memory, an operation costs about 10 ns to make and 20 ns to join a transaction.
+ * fails by throwing a `StoreError`, and waits by throwing `retry` (see `TxView.ts`).
+ *
+ * `opening` stands for the collection. Its `open` runs before the first operation on each store. As long as `open`
+ * fails, every operation fails with the same error. Spans and messages show the name of the opening, followed by
+ * `label`.
+ *
+ * On a store in memory, an operation costs about 10 ns to make and 20 ns to join a transaction.
  */
 export const make = <Id, A>(
   store: StoreKey<Id>,

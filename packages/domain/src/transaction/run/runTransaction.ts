@@ -101,7 +101,10 @@ const runWithTimeLimit = (
   return withTimeout(run, { timeout, label: options.label, progress, tally: tallyOf(engine, options), onAbandoned })
 }
 
-/** Lets those features join that take part from the first attempt on. The others join with an operation. */
+/**
+ * Adds the participants that are needed from the first attempt on. Other participants join when an operation needs
+ * them.
+ */
 const addParticipants = (engine: Engine, transaction: RunningTransaction): void => {
   const { context, options } = transaction
   const tally = tallyOf(engine, options)
@@ -138,7 +141,8 @@ const transactOn = (
     transaction.end(exit)
     if (exit._tag === "Failure") {
       countFailure(engine, transaction, exit.cause)
-      // After a time limit, the caller still gets what the commit has taken.
+      // A transaction with a time limit (`progress`) does not requeue here, because its caller may still get what the
+      // commit has taken. `runWithTimeLimit` requeues the items if the caller doesn't.
       const interrupted = progress === undefined ? engine.interruptedCommits.get(transaction) : undefined
       if (interrupted !== undefined) return requeueInterrupted(engine, interrupted)
     }

@@ -40,7 +40,10 @@ interface Options<Id, A> {
    * stay right whatever others have committed since. These are returned without that round trip.
    */
   readonly isFinal?: (value: A) => boolean
-  /** The version of a result that needed no read, if the operation knows it. Otherwise the store is asked for its own. */
+  /**
+   * Returns the version to report for a result that needed no read, if the operation knows one. Otherwise the store is
+   * asked for its present version.
+   */
   readonly knownVersion?: () => Version | undefined
 }
 
@@ -59,7 +62,7 @@ export const versioned = <Id, A>(
   options?: Options<Id, A>
 ): Effect.Effect<Versioned<A>, StoreError, Id> => withVersion(store, label, run, Effect.succeed, options)
 
-/** Like `versioned`, and goes on with `next`. That takes fewer steps than a `flatMap`. */
+/** Like `versioned`, but passes the result to `next`. That takes fewer steps of Effect's run loop than a `flatMap`. */
 export const withVersion = <Id, A, B, E, R>(
   store: StoreKey<Id>,
   label: string,
@@ -79,7 +82,7 @@ export const withVersion = <Id, A, B, E, R>(
   return Effect.withFiber((fiber) => {
     const refused = refuseInTransaction(fiber, label)
     if (refused !== undefined) return refused
-    // An operation by itself is cheaper than a transaction around it, but has no span.
+    // Running the operation by itself is cheaper than wrapping it in `transact`, but only `transact` makes a span.
     const ended: typeof operation = isTraced(fiber)
       ? transact(operation, store, { label: labelOf({ label, opening }), isOwn: true })
       : operation
@@ -87,7 +90,10 @@ export const withVersion = <Id, A, B, E, R>(
   })
 }
 
-/** Can't be used inside another transaction, because the version is known only at its end. */
+/**
+ * Like `versioned`, for a whole effect. It can't be used inside another transaction, because the version is known only
+ * when the outermost transaction has committed.
+ */
 export const versionedOf = <Id, A, E, R>(
   store: StoreKey<Id>,
   label: string,

@@ -37,7 +37,10 @@ const idleMillis = 500
 const maxRecentCommits = 512
 const maxRecentKeys = 16_384
 
-/** Beyond so many feeds of an engine, or ranges of a feed, a waiter uses the feed of all changes. */
+/**
+ * A waiter uses the one feed of all changes if the engine has `maxFeeds` feeds already, or if its own feed would need
+ * more than `maxFeedRanges` ranges.
+ */
 const maxFeeds = 256
 const maxFeedRanges = 64
 
@@ -75,7 +78,7 @@ export class ChangeFeeds {
   }
 }
 
-/** No key has the characters between the parts. */
+/** Returns a string that identifies a list of ranges. The two separators are characters that no key contains. */
 const nameOf = (ranges: ReadonlyArray<FollowedRange>): string =>
   ranges.map(({ start, suffix = "" }) => `${start}\u0100${suffix}`).join("\u0101")
 
@@ -96,7 +99,7 @@ export class ChangeFeed {
   private wasAwaited = false
   /** Open while the feed has no waiter. */
   private readonly isUnused = Latch.makeUnsafe(true)
-  /** None for the feed of all changes. */
+  /** The ranges that the feed follows. An empty list means all keys. */
   private readonly ranges: ReadonlyArray<FollowedRange>
   private readonly onEnd: () => void
 
@@ -196,7 +199,8 @@ export class ChangeFeed {
         from: this.position,
         ranges: this.ranges,
         values: false,
-        // Without a `Progress`, a feed that breaks may resume with a gap. That costs each waiter only one read.
+        // The feed asks for no `Progress` reports, so its position may fall far behind while its keys are quiet. If the
+        // stream breaks, it may then resume with a gap. That is cheap: it costs each waiter only one read.
         progress: false,
         onlyReadable: true
       })
@@ -210,6 +214,7 @@ export class ChangeFeed {
       const mayLast = endsWaits(error) || error.reason._tag === "Overloaded"
       return Stream.fromEffect(Effect.andThen(mayLast ? this.recheckWaiters() : Effect.void, Effect.fail(error)))
     }
+    // A stream that simply ends is treated as broken, too, and is opened again.
     const untilBroken = Stream.catchCause(Stream.concat(changes, Stream.failCause(Cause.empty)), broken)
     return Stream.runForEachArray(
       outages.retryStream(untilBroken, () => true),

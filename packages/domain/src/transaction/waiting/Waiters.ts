@@ -16,7 +16,7 @@ export interface Waiter {
   /** Version of its snapshot. Commits up to here don't wake it. */
   readonly version: Version
   readonly wakes?: WakeFilter | undefined
-  /** The feed that reports all its changes. `undefined` on a store in memory. */
+  /** The `ChangeFeed` that reports the changes of its keys and ranges. `undefined` on a store in memory. */
   readonly feed?: object | undefined
   /** Called once, in a microtask of its own, never on the stack of the commit. */
   readonly wake: () => void
@@ -74,7 +74,8 @@ export class Waiters {
     const touch = (waiter: Waiter, key: Key): void => {
       if (version <= waiter.version) return
       if (waiter.wakes === undefined) return this.wakeNow(waiter)
-      // A filter needs each commit whole, once and in order. Another feed may be ahead, or have begun later.
+      // A waiter's filter (`wakes`) must see each commit exactly once, in order, and with all keys that the waiter has
+      // read. Only the waiter's own feed guarantees that. Another feed may be further ahead, or have begun later.
       if (waiter.feed !== feed) return
       const touched = filtered.get(waiter)
       if (touched === undefined) filtered.set(waiter, [key])

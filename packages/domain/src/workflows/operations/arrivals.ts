@@ -4,7 +4,8 @@
  * these functions.
  *
  * A *label* is the kind and the name of a journal entry. A *resume* is an operator's request to go on with a failed
- * execution. It *forgets* the failures that its *repair* lists, so that their work runs again.
+ * execution. It deletes some stored failures, so that their work runs again. The *repair* that is stored with a failure
+ * lists the entries to delete (`Failures.ts`).
  */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
@@ -25,13 +26,20 @@ import { describe } from "../stored/timeline.ts"
 
 type Signal = Schemas & { readonly name: string }
 
-/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after what they undo. */
+/**
+ * Returns the name under which a signal, a race or a sleep is stored. Two compensations may have races or sleeps with
+ * the same name, and each must get its own entry. So inside a compensation, the name also says which work that
+ * compensation undoes.
+ */
 const keyOf = ({ state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
     ? `${name} (for ${state.undoes})`
     : name
 
-/** Returns the stored winner of a race, or `None` to let Effect run its coroutines. */
+/**
+ * Called when a coroutine comes to a race. Returns the stored winner, or `None` if Effect must run the sides of the
+ * race.
+ */
 const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const { history, journal } = run
   const name = keyOf(run, race.name)
@@ -39,7 +47,8 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const label = labelOf("signal", name)
   const path = history.newPath(coroutine.path, label)
   const [id, winner] = [idOf(path), journal.get("signal", name)]
-  // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
+  // An earlier run may have interrupted this race before it had a winner. A stored winner then belongs to a later pass
+  // of a loop or a retry, and must not be returned for this one.
   const wasInterrupted = history.hasEventsInside(id) && history.eventOf(id) === undefined
   if (run.uses.get(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
     history.passInside(id)
@@ -54,6 +63,10 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   return Option.none()
 })
 
+/**
+ * Effect calls this to look up a `DurableDeferred`: to wait for it, to begin a race, or only to see whether it has a
+ * value. It returns `None` only in the last two cases. A wait blocks here until the signal has come.
+ */
 export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, signal: Signal) {
   const { name } = signal
   const label = labelOf("signal", name)
@@ -89,10 +102,12 @@ export const signalItself = Effect.fnUntraced(function* (
   const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
   const stored = run.journal.get("signal", name)
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  // A race that has a winner keeps it, so no resume may repeat what has failed inside.
+  // Take the failures inside the race out of the run's list. If the race has a winner, they are dropped: the winner
+  // stays, so no resume may repeat them. If the race has failed, they are stored with its failure.
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
-    // A signal that has only passed on a failure is forgotten with it.
+    // A signal that is no race only passes on the latest failure. A resume that deletes that failure must delete the
+    // signal, too.
     if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
     else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
   }
@@ -113,6 +128,7 @@ export const signalItself = Effect.fnUntraced(function* (
   run.noteUndoing(label)
   run.history.noteGiven(label)
   if (stored === undefined && !mustReplay) run.noteEvent("given", race.path, "beforeWork")
+  // This replay has run the race again, although a winner is stored. It must have come to the same result.
   if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
     return
   const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`

@@ -22,6 +22,7 @@ import type { Item } from "../stored/items.ts"
 import type { Schemas } from "../stored/outcomes.ts"
 import { describe } from "../stored/timeline.ts"
 
+/** The part of a commit that starts a child which this execution owns, and records that in the journal. */
 const startOwned = Effect.fnUntraced(function* (
   { journal, ref, shared, storage }: WorkflowRun,
   child: Ref,
@@ -36,7 +37,8 @@ const startOwned = Effect.fnUntraced(function* (
 
 const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
   const { journal, owned, ref, shared, storage } = run
-  // Only its owner can start a child again.
+  // This execution has stopped the child earlier. Only an owner can start a stopped child again, so it first restarts
+  // the child as its owner, and gives up the ownership below.
   if (owned.stateOf(childSignal(child)) === "stopped")
     yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
   if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
@@ -81,8 +83,12 @@ export const awaitChild = Effect.fnUntraced(function* (
 })
 
 /**
- * Effect offers an item at each replay, and then waits for its signal. Here the offer is only noted, and becomes the work of
- * that wait. So a coroutine that has lost offers nothing, and each attempt and each resume gets an item of its own.
+ * Takes over an item that the workflow puts into a `DurableQueue`. Returns `false` if the queue is not in the store of
+ * the workflows.
+ *
+ * Effect offers the item again at each replay, and then waits for the item's signal. Here the offer is only remembered.
+ * The item is really added when the run starts the work of that wait. So a coroutine that has lost a race adds nothing,
+ * and each attempt and each resume gets an item of its own.
  */
 export const takeOverItem = Effect.fnUntraced(function* (run: WorkflowRun, item: Item) {
   if (!item.name.startsWith(prefixes.item) || item.store.engine !== run.shared.store.engine) return false

@@ -55,7 +55,7 @@ interface Step {
 
 const idle: StepState = { _tag: "idle" }
 
-/** Ends the transaction of a step that must not write any more. */
+/** The error that rolls back the transaction of a step which must not write any more, as after an interrupt. */
 const refused = Symbol.for("@weft/domain/WeftWorkflow/refused")
 
 const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
@@ -63,14 +63,18 @@ const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
   return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
 }
 
-/** Runs a step in one transaction with its entry. If it returns without an entry, the step has written nothing. */
+/**
+ * Runs a step, and stores its journal entry in the same transaction. If the journal has no such entry afterwards, the
+ * step has written nothing.
+ */
 const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Transactor) {
   const { activity, entryOf, run, wait } = step
   const { journal, shared, storage } = run
   const context = yield* Effect.context<any>()
   if ((Context.getOrUndefined(context, Store) ?? shared.store).engine !== shared.store.engine)
     return yield* Effect.die(new Error(`The step "${activity.name}" is a transaction, but not of the workflows' store`))
-  // Effect repeats an interrupted activity unless it is suspended. Within one transaction, its writes would count twice.
+  // Effect repeats an interrupted activity by itself, unless the workflow instance is marked as suspended. Inside one
+  // transaction, the writes of both runs would be committed. So the activity gets an instance with that mark.
   const inside = context.pipe(
     Context.add(Store, shared.store),
     Context.add(WorkflowInstance, { ...Context.get(context, WorkflowInstance), suspended: true })
@@ -95,8 +99,9 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   // If this step is the run's only wait, its commit also stores the unsaved changes of the journal. Otherwise the run
   // has stored them before the step began.
   const isAlone = !run.hasRivals
-  // The step's code runs before the engine's own reads. A `Tx.retry` that has read nothing can never end, and is
-  // refused. If the engine had read first, that mistake would go unnoticed.
+  // The step's own code runs first, and the reads that protect its commit come afterwards. A step that calls `Tx.retry`
+  // without having read anything could never wake, and is refused. If the engine had read something before, that
+  // mistake would go unnoticed.
   const attempt = Effect.gen(function* () {
     // A step that waits for data runs again when the data comes. The execution may have been interrupted by then.
     if (!allowsWork(run, wait)) return yield* Effect.fail(refused)
@@ -121,7 +126,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
  * failure instead would keep its compensation from running, so the execution waits for an operator.
  */
 const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
-  // Without a compensation, an interrupt needs no result, and must not run the step again.
+  // Without the entry `begun`, an interrupt of the execution does not run the step again. That is right if the step has
+  // no compensation, because nothing needs its result then.
   if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
   const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
   return { _tag: "paused", fault: text }
@@ -170,12 +176,16 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
     return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
   }
   journal.remove("begun", wait.name, "later")
-  // The workflow does not capture defects. Someone who interrupts such an execution wants it to end.
+  // The step has died, and the workflow does not turn defects into results (`CaptureDefects`). So the execution stalls.
+  // But if it is being interrupted, it must be able to end, and the step is left without an outcome.
   if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle
   return { _tag: "paused" } satisfies StepState
 })
 
-/** With `SuspendOnFailure`, Effect would stop at each step that fails, before the function could handle the error. */
+/**
+ * Returns the workflow as its steps see it, without the annotation `SuspendOnFailure`. With it, Effect would suspend at
+ * each step that fails, before the workflow's function could handle the error.
+ */
 const forSteps = (workflow: Workflow.Any): Workflow.Any => {
   if (!Context.get(workflow.annotations, Workflow.SuspendOnFailure)) return workflow
   const annotations = Context.omit(Workflow.SuspendOnFailure, Workflow.CaptureDefects)(workflow.annotations)
@@ -215,7 +225,10 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
   return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
 }
 
-/** Two steps may have compensations with the same name. Each must run, so the second one is named after what it undoes. */
+/**
+ * Returns the name under which a step is stored. The compensations of two steps may use activities with the same name,
+ * and both must run. So the second one gets a name that also says which work it undoes.
+ */
 const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`
   if (state._tag !== "finalizing") return key

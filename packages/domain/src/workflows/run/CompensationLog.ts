@@ -60,7 +60,9 @@ export class CompensationLog {
       return undefined
     }
     if (run.state._tag === "finalizing") {
-      // The workflow's scope has closed with the failure. So Effect would undo this part of a compensation at once.
+      // This `withCompensation` is itself inside a compensation. The workflow's scope has already closed with the
+      // failure, so Effect would run the new compensation at once, and undo a part of the undoing. So nothing is
+      // registered.
       if (coroutine.step === undefined) frame.payload = () => Effect.void
       return undefined
     }
@@ -76,7 +78,11 @@ export class CompensationLog {
     return compensation
   }
 
-  /** Effect's finalizer goes into a scope of its own, so that the run can tell which work it undoes. */
+  /**
+   * Runs `register`, by which Effect adds the compensation as a finalizer. That finalizer goes into a scope of its own,
+   * and the workflow's scope gets a finalizer that closes this scope. So the run can tell which work each finalizer
+   * undoes.
+   */
   private register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
     if (compensation.labels.size === 0) return compensation.hasSkipped ? Effect.void : register
     const { instance, journal, nowMillis } = this.run
@@ -101,14 +107,19 @@ export class CompensationLog {
     coroutine.replayRaces()
   }
 
-  /** Lists work before it begins, so that the journal has it no later than the success. */
+  /**
+   * Adds work to the list before it begins. So the journal never has the work's success without its entry in the list.
+   */
   open({ compensations, label }: Wait): void {
     const { journal, nowMillis } = this.run
     if (compensations.length > 0 && !journal.has("compensation", label))
       journal.put("compensation", label, { at: nowMillis, value: "open" }, "later")
   }
 
-  /** Whether a finalizer is a part of the workflow, which runs only at the end of its execution. */
+  /**
+   * Whether a finalizer belongs to the workflow's logic, as a compensation does, and so runs only when the whole
+   * execution ends. Other finalizers release resources at the end of each run.
+   */
   isDurable(finalizer: Finalizer): boolean {
     return this.byFinalizer.has(finalizer) || this.run.shared.recognizer.isDurable(finalizer)
   }
@@ -120,9 +131,11 @@ export class CompensationLog {
     return finalizersOf(instance.scope).filter(shared.recognizer.isDurable).length
   }
 
+  /** Stores the number of finalizers that belong to no step, if it has grown. `missing` compares later runs with it. */
   countUnnamed(): void {
     const [{ journal, nowMillis }, value] = [this.run, this.unnamed]
-    // If a deploy has taken the step out of a compensation, that is no further work to undo.
+    // While a listed compensation is missing, the count is not raised. A deploy may have moved the step out of its
+    // `withCompensation`. The same compensation would then look like a new finalizer without a step.
     if (value > (journal.get("finalizers")?.value ?? 0) && this.missing.length === 0)
       journal.put("finalizers", "", { at: nowMillis, value }, "later")
   }
@@ -141,7 +154,10 @@ export class CompensationLog {
     return this.unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedFinalizers] : named
   }
 
-  /** The labels of what has succeeded inside a `withCompensation` whose effect has not. */
+  /**
+   * The labels of work that has succeeded inside `withCompensation`, while the effect that it wraps has failed as a
+   * whole. Effect has registered no compensation for such work.
+   */
   get incomplete(): ReadonlyArray<string> {
     return notUndone(this.run.journal).filter((label) => !this.registered.has(label))
   }
@@ -155,7 +171,10 @@ export class CompensationLog {
     return labels.length > 0 && labels.every((label) => this.run.journal.get("compensation", label)?.value === "done")
   }
 
-  /** Notes that a compensation is done. New code then need not have it, and can't run it under another name. */
+  /**
+   * Records that a compensation has run. Code that is deployed later then need not have this compensation, and won't
+   * run it again if it has another name there.
+   */
   recordDone(finalizer: Finalizer): void {
     const { journal, nowMillis } = this.run
     for (const label of this.labelsOf(finalizer)) {

@@ -14,7 +14,7 @@ import { ReceivedSignals } from "./ReceivedSignals.ts"
 export interface Compensation {
   /** The labels of what has succeeded inside it. */
   readonly labels: Set<string>
-  /** Whether the run has passed a step inside it without running that. */
+  /** Whether the run has skipped a step inside it, without running that step (`skip` in `nextMove.ts`). */
   hasSkipped: boolean
 }
 
@@ -24,11 +24,14 @@ export interface OuterStep {
   readonly path: Path
   /** The coroutine that waits for the step. */
   readonly coroutine: Coroutine
-  /** How many waits the step's code has. */
+  /** How many waits the code of this step has asked for that have not ended yet. */
   innerWaits: number
   /** The last lock, permit or leased item that the step's code has asked for. */
   holds: string | undefined
-  /** Set once the coroutine is interrupted. It stays blocked until the run drops the wait. */
+  /**
+   * Set once the coroutine that waits for the step is interrupted. That coroutine stays blocked until the run drops its
+   * wait.
+   */
   interruption: Interruption | undefined
 }
 
@@ -55,12 +58,12 @@ export class Coroutine {
   /** The calls of `withCompensation` that the outer fibers were in when this one began. */
   readonly outerCompensations: ReadonlyArray<Compensation>
   readonly signals: ReceivedSignals
-  /** The race for which Effect is about to fork this fiber. */
+  /** The race that this coroutine is about to begin. The next fiber that it forks belongs to that race. */
   nextRace: Race | undefined
   blockedOn: object | undefined
   /** The names of the children that the coroutine has started without waiting for them. */
   readonly children: Array<string> = []
-  /** An interruption that the fiber gets once its compensation is registered. */
+  /** An interruption that is held back until Effect has registered the fiber's compensation (`CompensationLog.ts`). */
   deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
 
   constructor(
@@ -92,8 +95,9 @@ export class Coroutine {
   }
 
   /**
-   * Whether the coroutine is as good as interrupted. Its interruption, or that of a coroutine that waits for it, is
-   * deferred until a compensation is registered. Or it is a fork that has outlived its function, finalizer or step.
+   * Whether the coroutine is certain to be interrupted. That is so in two cases. Either an interruption of it, or of a
+   * coroutine that waits for it, is being held back until a compensation is registered. Or it was forked by a function,
+   * finalizer or step that has ended since.
    */
   get isDoomed(): boolean {
     if (!isInterruptible(this.fiber)) return false
@@ -119,5 +123,8 @@ export class Coroutine {
   }
 }
 
-/** What a fiber is blocked on while it waits for the run. Like `Effect.never`, it does not wake by itself. */
+/**
+ * Passed to `Effect.callback` when a fiber waits for the run. The fiber then reports that it is blocked on
+ * `Effect.never`, so `Coroutines.ts` does not count it as absent.
+ */
 export const onRun = { blockedOn: Effect.never }

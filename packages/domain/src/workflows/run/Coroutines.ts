@@ -25,7 +25,10 @@ interface Listener {
   readonly orphaned: (children: ReadonlyArray<string>) => void
 }
 
-/** The run need not wait for the code of a step, unless that has waits of its own. */
+/**
+ * Whether the run must wait until a coroutine is blocked before it makes a move. That is not needed for the code inside
+ * a step, unless that code has waits of its own.
+ */
 const matters = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
 
 export class Coroutines implements Supervisor.Supervisor {
@@ -34,6 +37,7 @@ export class Coroutines implements Supervisor.Supervisor {
   private readonly running = new Set<Coroutine>()
   private readonly allAbsent = new Set<Coroutine>()
   private readonly rootSet = new Set<Coroutine>()
+  /** Set by `fork` just before it starts a fiber, so that `onStart` knows that this fiber has no parent coroutine. */
   private nextRoot: { readonly step: OuterStep | undefined; coroutine?: Coroutine } | undefined
   /** The coroutines whose interruption is deferred. */
   readonly deferred = new Set<Coroutine>()
@@ -58,7 +62,10 @@ export class Coroutines implements Supervisor.Supervisor {
     return root.coroutine!
   }
 
-  /** A fiber that a callback has started is unknown until it asks for something. */
+  /**
+   * Returns the coroutine of a fiber. A fiber that a callback has started was never reported to this supervisor, so it
+   * gets a new coroutine without a parent.
+   */
   of(fiber: AnyFiber, step: OuterStep | undefined): Coroutine {
     return this.all.get(fiber) ?? new Coroutine(fiber, undefined, step, [])
   }
@@ -67,6 +74,7 @@ export class Coroutines implements Supervisor.Supervisor {
     return [...this.rootSet]
   }
 
+  /** Whether all coroutines that the run must wait for are blocked. */
   get isQuiet(): boolean {
     for (const coroutine of this.running) if (matters(coroutine)) return false
     return true
@@ -77,7 +85,10 @@ export class Coroutines implements Supervisor.Supervisor {
     return [...this.allAbsent].filter((coroutine) => coroutine.step === step)
   }
 
-  /** Lets the interruptions of a coroutine wait while `mustDefer` says so. One by the fiber itself is a suspension. */
+  /**
+   * Holds back the interruptions of a coroutine for as long as `mustDefer` returns `true`. A fiber that interrupts
+   * itself is never held back, because that is how Effect suspends a workflow.
+   */
   deferInterruptions(coroutine: Coroutine, mustDefer: () => boolean): void {
     interceptInterruptions(coroutine.fiber, (by, interrupt) => {
       if (by === coroutine.fiber.id || !mustDefer()) return interrupt()
@@ -100,7 +111,7 @@ export class Coroutines implements Supervisor.Supervisor {
   onStart(fiber: AnyFiber, from: AnyFiber | undefined): void {
     const root = this.nextRoot
     this.nextRoot = undefined
-    // Effect names no parent for the sides of a race.
+    // For the sides of a race, Effect does not pass `from`. The fiber that is running now has started them.
     const parent = root === undefined ? this.all.get(from ?? Fiber.getCurrent()) : undefined
     if (root === undefined && parent === undefined) return
     const outer = parent === undefined ? [] : this.listener.compensationsAround(parent)

@@ -1,9 +1,10 @@
 /**
  * Continues executions whose steps wait for data (`Tx.retry`).
  *
- * Only a process that has replayed an execution can run its step. So that process keeps a *probe*: the step's transaction,
- * which goes on waiting after the run has ended. When it succeeds, it commits the step and wakes the execution. If it only
- * woke the execution, one item in stock would cause a replay of every order that waits for it.
+ * Only a process that has replayed an execution can run its step. So that process keeps a *probe*: the step's
+ * transaction, which goes on waiting after the run has ended. When the probe succeeds, it commits the step and wakes
+ * the execution. The probe could instead wake the execution at each change, and leave the step to it. But then one new
+ * item in stock would cause a replay of every order that waits for that article.
  *
  * The store lists these waits under a *watcher*, which belongs to the session of the process. If the session ends, any other
  * process wakes their executions, and the next runs start new probes. So nobody polls.
@@ -28,7 +29,10 @@ import { type Entry, Ref } from "../stored/entries.ts"
 import { DataWait, type Executions, together } from "../stored/Executions.ts"
 import { forever } from "../stored/outcomes.ts"
 
-/** A step that waits. `key` is the name of its entry, and `transact` runs a transaction of its kind, with its services. */
+/**
+ * A step that waits for data. `key` is the name of its journal entry. `transact` runs a transaction as this step needs
+ * it: by `Tx.transact` or the step's own transactor, and with the step's services.
+ */
 export interface Probe {
   readonly key: string
   readonly step: Effect.Effect<Entry<"step">, unknown, any>
@@ -39,13 +43,16 @@ export interface Probe {
 const pageSize = 200
 
 /**
- * The pause before a probe that has failed at once wakes its execution. A probe may fail only because its run has
- * released a resource. The next run then finds that the step still waits, and starts another probe, so without a pause
- * this would loop at full speed.
+ * If a probe fails in its first try, it pauses this long before it wakes its execution. The probe may have failed only
+ * because the run, which has ended, has released a resource that the step uses. The next run then finds that the step
+ * still waits, and starts another probe, which fails in the same way. Without the pause, this would loop at full speed.
  */
 const afterEarlyFailure = "1 second"
 
-/** Ends a transaction of a probe: its data has changed, or a run must decide whether the step still counts. */
+/**
+ * The errors that end the transaction of a probe. `changed`: its data has changed, so it must try again. `needsRun`:
+ * only a run of the execution can decide whether the step is still wanted.
+ */
 const [changed, needsRun] = [Symbol("changed"), Symbol("needsRun")]
 
 export class DataWaits {
@@ -72,10 +79,14 @@ export class DataWaits {
     )
   }
 
-  /** The transaction of a probe. It reads the job last, so that a probe that waits hears of no other jobs. */
+  /**
+   * The transaction of a probe. It reads the job only after the step has succeeded. Otherwise a probe that waits would
+   * have the job queue in its read set, and its process would be told of every change there.
+   */
   private readonly commit = Effect.fnUntraced(
     { self: this },
     function* (wait: DataWait, ref: Ref, { key, step }: Probe) {
+      // The wait has ended. Leave the transaction, so that `probe` takes a permit before the next try.
       if ((yield* Tx.attempt).reason === "retry") return yield* Effect.fail(changed)
       if (!(yield* this.waits.has(wait))) return
       const entry = yield* step
@@ -94,8 +105,9 @@ export class DataWaits {
   )
 
   /**
-   * Runs a probe until its wait is over, and returns whether the execution must still be woken. One change may concern
-   * thousands of probes. All at once would block the process beyond its lease, so each attempt needs a permit.
+   * Runs a probe until its wait is over, and returns whether the execution must still be woken. One change may wake
+   * thousands of probes. If all ran at once, the process could miss its heartbeats for longer than its lease. So each
+   * try holds a permit until it ends or waits again.
    */
   private readonly probe = Effect.fnUntraced(
     { self: this },
@@ -131,7 +143,7 @@ export class DataWaits {
     let last: string | undefined
     const stop = (watcher: string) => this.watchers.modify(watcher, () => null)
     yield* Effect.addFinalizer(() => (last === undefined ? Effect.void : releaseInBackground(Store, stop(last))))
-    /** Runs a transaction that suspends an execution, and then its probes. */
+    /** Commits `suspend`, which suspends an execution, together with the record of its wait. Then starts its probes. */
     return Effect.fnUntraced({ self: this }, function* <
       E
     >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
@@ -143,7 +155,8 @@ export class DataWaits {
         mustWake ? forever(wake) : Effect.void
       )
       const list = Effect.all([this.watchers.getOrSet(wait[0], () => session), this.waits.set(wait, ref)], together)
-      // A commit that has failed may have taken effect. The execution would then wait without a probe.
+      // A commit that reports a failure may still have taken effect. The execution would then wait without a probe, so
+      // it is woken in that case.
       yield* Effect.onExit(Tx.transact(Effect.andThen(list, suspend(wait))), (exit) =>
         Exit.isSuccess(exit) ? Effect.asVoid(Effect.forkIn(watch, scope)) : releaseInBackground(Store, wake, exit)
       )

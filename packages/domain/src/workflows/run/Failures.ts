@@ -1,9 +1,9 @@
 /**
  * The work of a run that has failed, and which of it a resume repeats. Pure.
  *
- * A failure that the workflow has acted on must stay. If it has refunded a withdrawal after the deposit failed, a resume must
- * not try the deposit again. So a resume repeats a failure only if no other work has begun since. In any other case the
- * operator names the step.
+ * A failure that the workflow has acted on must stay. Suppose that a deposit has failed, and the workflow has then
+ * refunded the withdrawal. A resume must not try the deposit again. So a resume repeats failed work by itself only if
+ * no other work has begun since. In any other case, the operator names the step.
  *
  * A *resume* is an operator's request to go on with an execution that has failed. A `Repair` tells it which stored
  * failures to `forget`, so that their steps run again, and which other `choices` the operator has.
@@ -15,16 +15,25 @@ import type { Coroutine, OuterStep } from "./Coroutine.ts"
 
 export interface Failed {
   readonly coroutine: Coroutine
-  /** Of the attempts that have failed since the last success, of the failures inside them, and of their backoffs. */
+  /**
+   * The journal entries that a resume must delete to repeat this work: the attempts that have failed since the last
+   * success, the failures inside these attempts, and the backoffs between them.
+   */
   readonly labels: Array<string>
   readonly errors: ReadonlyArray<unknown>
   /** The function has waited for something else since. */
   isFollowed: boolean
-  /** Other work has begun since, or its cause inside a step or a race is unclear. */
+  /**
+   * Set if only an operator may repeat this work: other work has begun since, or this is a step or a race, and it is
+   * unclear which failure inside it was the cause.
+   */
   needsOperator: boolean
 }
 
-/** Most values of an error that are searched, and most failures that an operator is offered. */
+/**
+ * `contentsOf` looks at about `maxSearched` values inside an error. An operator is offered at most `maxChoices`
+ * failures to repeat.
+ */
 const [maxSearched, maxChoices] = [1_000, 20]
 
 const errorsOf = ({ reasons }: Cause.Cause<unknown>): Array<unknown> =>
@@ -39,7 +48,11 @@ const contentsOf = (cause: Cause.Cause<unknown>): Set<unknown> => {
   return found
 }
 
-/** Whether the code of a step may react to a failure. The finalizers of an interrupted step react to those around it. */
+/**
+ * Whether the code of `step` may be reacting to a failure. `undefined` stands for the workflow's function. Code can
+ * react to its own failures. If a step was interrupted, its finalizers may also react to a failure in the code around
+ * that step.
+ */
 const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
   failed.coroutine.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.coroutine.step))
 
@@ -64,10 +77,13 @@ export class Failures {
     if (this.all.size > 0) this.all.delete(choiceOf(label))
   }
 
-  /** Notes that a coroutine asks for something. That follows all failures in the same code: the function, or one step. */
+  /**
+   * Called when a coroutine asks for a step, a signal, a sleep or a child. Marks the earlier failures of the same code,
+   * which is the function or one step, as followed by something else.
+   */
   asked(label: string, { step }: Coroutine, hasCompensation: boolean): void {
     const [, name] = partsOf(label)
-    // A backoff and a further attempt belong to their failure.
+    // The backoff of `Activity.retry` and a further attempt of the same step are no reaction to the failure.
     if (name.includes(prefixes.retry)) return
     for (const [choice, failed] of this.all) {
       if (!mayReactTo(failed, step) || choice === choiceOf(label)) continue
@@ -76,14 +92,21 @@ export class Failures {
     }
   }
 
-  /** Returns the failures that a coroutine may know of. Those of its living siblings are not among them. */
+  /**
+   * Returns the failures that a coroutine may know of: its own, those of its ancestors, and those of coroutines that
+   * have ended.
+   */
   before({ ancestry }: Coroutine): Array<Failed> {
     return [...this.all.values()].filter(
       ({ coroutine }) => coroutine.fiber.pollUnsafe() ?? ancestry.includes(coroutine)
     )
   }
 
-  /** Takes out the failures inside the step or race with this path, or else all. Returns the repair of its `cause`. */
+  /**
+   * Removes the failures inside the step or race with the path `outer`, or all failures if no path is given. `cause` is
+   * how that step, race or function has failed. The returned `Repair` lets a resume repeat the failures that have
+   * clearly led to `cause`, and offers all removed ones as choices for an operator.
+   */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
     const inside = [...this.all].filter(([, { coroutine }]) => outer.every((part, i) => coroutine.path[i] === part))
     for (const [name] of inside) this.all.delete(name)
@@ -92,10 +115,13 @@ export class Failures {
     const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
     const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
     const isLast = ({ isFollowed }: Failed) => !isFollowed
-    // A race fails with an error of each coroutine. A failure that is left out may be behind one of these.
+    // A race that fails has one error for each of its sides. A set of failures explains the cause only if it has as
+    // many errors, or is all failures. Otherwise a failure outside the set may be behind one of the errors.
     const count = Math.max(1, cause ? errorsOf(cause).length : 0)
     const explainsAll = (some: Array<Failed>) =>
       some.length === all.length || some.reduce((sum, { errors }) => sum + (errors.length || 1), 0) >= count
+    // Prefer failures whose error is in the cause and after which nothing else was asked for. Then try each of the two
+    // conditions alone.
     const causes = [named.filter(isLast), named, all.filter(isLast)].find(explainsAll) ?? []
     return {
       forget: causes.some(({ needsOperator }) => needsOperator) ? [] : causes.flatMap(({ labels }) => labels),

@@ -7,8 +7,9 @@
  * replay takes the same events in the same order. So the same coroutines win and lose, and the same compensations are
  * registered. An outcome is *late* if an interrupted coroutine gets it only for its compensation.
  *
- * Most waits begin as the result of an event. One that begins after a promise or a timer gets an event for that, too. Otherwise
- * a replay could interrupt its coroutine before that has come as far as the first time.
+ * Most waits begin because another wait has ended, so the history fixes their order, too. A wait that begins after a
+ * promise or a timer is different, and gets an extra event, `asked`, for its beginning. Without it, a replay could
+ * interrupt the coroutine before it has come as far as it did in the first run.
  */
 import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"
 
@@ -17,20 +18,26 @@ export interface StoredEvent {
   readonly path: Path
   readonly how: "asked" | "given" | "late" | "dropped"
   readonly position: number
-  /** `passed`: later events don't wait for this one. `taken`: this run has taken it. */
+  /**
+   * `pending`: the replay has yet to repeat this event. `passed`: the replay goes on without waiting for it. `taken`:
+   * this run has repeated or discarded it.
+   */
   state: "pending" | "passed" | "taken"
 }
 
 export const idOf = (path: Path): string => JSON.stringify(path)
 
-/** A replay does not enter a step that has an outcome. */
+/**
+ * Whether a wait is inside a step. A replay does not run a step that has an outcome, so it need not wait for such
+ * events.
+ */
 const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => part.startsWith(labelOf("step", "")))
 
 const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
 /**
- * Removes the events of the work that a resume has *forgotten*, so that it runs again. A forgotten failure no longer
- * interrupts other coroutines, so the drops after it are removed, too.
+ * Removes the events of the failed work that an operator's resume has *forgotten*, so that this work runs again. A
+ * forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are removed, too.
  */
 const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
   const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
@@ -44,7 +51,7 @@ export class History {
   private readonly events: Array<StoredEvent> = []
   private readonly byId = new Map<string, StoredEvent>()
   private readonly asked = new Map<string, StoredEvent>()
-  /** By the id of a race or a step. */
+  /** The events inside each race or step, by the id of that race or step. */
   private readonly inside = new Map<string, Array<StoredEvent>>()
   private readonly given = new Set<string>()
   private readonly counts = new Map<string, number>()
@@ -78,7 +85,10 @@ export class History {
     }
   }
 
-  /** Names the next wait with this label. Several coroutines or attempts may wait for one signal. */
+  /**
+   * Returns the path of a new wait with this label. Several coroutines or attempts may wait for the same signal, so the
+   * path ends with a running number.
+   */
   newPath(around: Path, label: string): Path {
     const key = idOf([...around, label])
     const count = (this.counts.get(key) ?? 0) + 1
@@ -92,7 +102,10 @@ export class History {
     return event?.state === "taken" ? undefined : event
   }
 
-  /** Notes that a wait has begun, and returns whether the history has it at this place. */
+  /**
+   * Notes that a wait has begun. Returns `true` if the history already accounts for that, so that no new `asked` event
+   * is needed.
+   */
   noteAsked(id: string): boolean {
     const event = this.asked.get(id)
     if (event !== undefined) event.state = "taken"
@@ -100,8 +113,9 @@ export class History {
   }
 
   /**
-   * Takes the event of a path, and returns whether the journal must get it. After a resume or a deploy, a stored event may come
-   * later than before. It is stored again then, so that the next replay has the order of this run.
+   * Marks the stored event of a path as taken. Returns `true` if the caller must add an event to the journal. That is
+   * so if none is stored and `needsEvent` is set. It is also so if, after a resume or a deploy, the event comes later
+   * than in the stored order. Storing it again gives the next replay the order of this run.
    */
   take(path: Path, needsEvent: boolean): boolean {
     const stored = this.eventOf(idOf(path))
@@ -129,12 +143,16 @@ export class History {
     return this.inside.has(id)
   }
 
-  /** Returns the labels of what earlier runs have given inside a race or a step, ever or after the last event taken. */
+  /**
+   * Returns the labels of the outcomes that earlier runs have given to waits inside a race or a step. With `later`,
+   * only those that come after the last event that this run has taken.
+   */
   givenInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
     const events = (this.inside.get(id) ?? []).filter(({ position }) => when === "ever" || position > this.lastPosition)
     return events.flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
   }
 
+  /** Lets the replay go on without the events inside a race, which it will not run again. */
   passInside(id: string): void {
     for (const event of this.inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
   }

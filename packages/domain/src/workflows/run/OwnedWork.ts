@@ -43,14 +43,20 @@ export class OwnedWork {
     journal.put("owned", name, { ...entry, value: { ...entry.value, state } }, "beforeWork")
   }
 
-  /** Lets a child live as long as a coroutine, and then as long as the coroutine around it. */
+  /**
+   * Records that a coroutine has started a child without waiting for it. The child is needed while that coroutine runs.
+   * If the coroutine ends without being interrupted, its parent coroutine takes over the child.
+   */
   hold(coroutine: Coroutine, name: string): void {
     this.holders.set(name, (this.holders.get(name) ?? 0) + 1)
     coroutine.children.push(name)
     coroutine.replayRaces()
   }
 
-  /** Takes its children from the coroutine of a step that has ended, and returns their names. They go on. */
+  /**
+   * Called when a step has ended. Removes the children from the step's coroutine, and returns their names. The children
+   * keep running.
+   */
   takeFrom(coroutine: Coroutine): ReadonlyArray<string> {
     for (const name of coroutine.children) this.holders.set(name, this.holders.get(name)! - 1)
     return coroutine.children.splice(0)
@@ -61,7 +67,8 @@ export class OwnedWork {
     const { coroutines, history, state } = this.run
     for (const name of names) {
       this.holders.set(name, this.holders.get(name)! - 1)
-      // In a replay, the child may have been started anew since.
+      // Nothing is released while the history is still being replayed, because a later part of it may have started the
+      // child anew.
       if (state._tag !== "closed" && history.next === undefined) this.release(name, coroutines.reason)
     }
   }
@@ -83,14 +90,17 @@ export class OwnedWork {
   }
 
   /**
-   * Takes back the releases that a failure has caused. Called if the execution waits for a resume, which needs that
-   * work.
+   * Sets the work that a failure has released back to `running`. Called if the execution halts until an operator
+   * resumes it, because it will need that work again then.
    */
   keepDespiteFailure(): void {
     for (const name of this.releasedByFailure) if (this.stateOf(name) === "released") this.set(name, "running")
   }
 
-  /** Returns whether a signal only confirms that a child has stopped. That is no outcome, so the child can start anew. */
+  /**
+   * Called for a signal from the inbox. Returns `true` if it only confirms that a child has stopped as it was told to.
+   * Such a signal is not stored as the child's outcome, so that the child can be started anew.
+   */
   endsStop(name: string, { value }: Entry): boolean {
     if (this.stateOf(name) === "stopping" && resultOf(value).outcome === "interrupted") this.set(name, "stopped")
     return this.stateOf(name) === "stopped"

@@ -1,7 +1,8 @@
 /**
  * The reads and the commits of a run. Each commit checks that the run still has its job.
  *
- * The generators are methods. V8 makes a new prototype for each generator function, so one for each run would be slow.
+ * The generators below are methods instead of closures. V8 makes a new prototype for each generator function, so
+ * creating them for each run would be slow.
  *
  * `drive.ts` calls `save` to store the changes of the journal. The *inbox* of an execution has the signals and
  * interrupts that have arrived from outside. `receive` moves them into the journal.
@@ -62,7 +63,7 @@ export class RunStorage {
     return new WorkflowFailed({ message })
   }
 
-  /** Takes the entries that the inbox had after the store's time `millis`. */
+  /** Moves entries of the inbox into the journal. `millis` is the store's time just before they were read. */
   receive(entries: Stored, millis: number): void {
     const run = this.run
     this.knownMillis = Math.max(this.knownMillis, millis)
@@ -82,7 +83,10 @@ export class RunStorage {
     this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.run.ref)), isOutage), millis)
   }
 
-  /** Waits until the inbox has a new entry, and tells the run. The run then meets any error by its own read. */
+  /**
+   * Waits until the inbox has a new entry, and tells the run. An error is ignored here: the run then reads the inbox
+   * itself, and gets the error there.
+   */
   readonly watchInbox = Effect.gen({ self: this }, function* () {
     const { journal, ref, shared } = this.run
     const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
@@ -98,7 +102,8 @@ export class RunStorage {
 
   private *fenceSteps() {
     const { job, journal, ref, shared } = this.run
-    // Both reads are usually in the cache, so fibers for them would gain nothing.
+    // The two reads are made one after the other. Both are usually in the cache, so making them concurrent would gain
+    // nothing.
     yield* job.check
     const isNew = !journal.has("interrupt") && (yield* shared.executions.inbox.has([...ref, "interrupt", ""]))
     if (isNew) this.inbox = "hasNews"
@@ -113,9 +118,9 @@ export class RunStorage {
   }
 
   /**
-   * Saves a checkpoint of the job, once in each run after the first. A job that crashes often backs off for hours, and
-   * is dead in the end. A long execution that still completes steps should not die that way, and a checkpoint resets
-   * the count.
+   * Saves a checkpoint of the job when a step is stored, at most once in a run, and only if the job has been tried
+   * before. The reason is that a job which crashes often backs off for hours, and is dead in the end. A long execution
+   * that still completes steps should not die that way, and a checkpoint resets the count of its crashes.
    */
   readonly noteProgress = Effect.gen(() => this.noteProgressSteps());
 
@@ -131,7 +136,7 @@ export class RunStorage {
     return this.run.journal.unsaved(this.run.nowMillis)
   }
 
-  /** The parts of the next commit that stop what is released. */
+  /** The commands that stop the children and items which the run has released. They go into the next commit. */
   private get stops(): ReadonlyArray<Command> {
     const { journal, owned, ref, shared } = this.run
     return owned.namesIn("released").map((name) => {
@@ -155,7 +160,10 @@ export class RunStorage {
     return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
   }
 
-  /** Commits exactly once. It waits for the end of an outage, to keep finished work. */
+  /**
+   * Commits changes and commands. During an outage it waits instead of failing, so that the outcomes of finished steps
+   * are not lost. A lost reply does not make it commit twice.
+   */
   private commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
     if (this.inbox === "read") this.inbox = "unknown"
     return patiently(Store, Tx.transact(Effect.gen(() => this.commitBody(changes, commands))))
@@ -187,7 +195,10 @@ export class RunStorage {
     return Effect.mapError(saveAll, (error) => this.explain(error))
   }
 
-  /** Makes the last commit of the run, after all its changes or together with them. */
+  /**
+   * Runs `last`, which makes the last commit of the run. If the unsaved changes are few, `last` gets a command that
+   * writes them in its own transaction. Otherwise they are stored first.
+   */
   finish<A, E>(last: (changes: Command) => Effect.Effect<A, E, Store>) {
     return Effect.flatMap(this.fitsAnyCommit ? Effect.void : this.save(), () => last(this.write(this.unsaved)))
   }

@@ -57,7 +57,10 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
   Workflow.suspend(Context.getUnsafe(fiber.context, WorkflowInstance))
 )
 
-/** Runs a part of the engine in a fiber of the user. It may write there, because a replay does it no harm. */
+/**
+ * Runs code of the engine in a fiber of the workflow. The workflow's own code must not write outside a step
+ * (`InWorkflow`). This lifts that rule, because the engine's writes are safe to replay.
+ */
 export const asEngine = <A, E, R>(self: Effect.Effect<A, E, R>, { store }: Shared) =>
   Effect.provideService(Effect.provideService(self, InWorkflow, undefined), Store, store)
 
@@ -83,13 +86,19 @@ export class WorkflowRun implements RunState {
   state: State
   /** By their ids, the oldest first. */
   readonly waits = new Map<string, Wait>()
-  /** The steps that were waiting for signals when the last run suspended. They ask again only after their new start. */
+  /**
+   * The steps that were waiting for signals inside their own code when the last run suspended. This run must start such
+   * a step again before it asks for its signal, so the step gets a head start (`headStartEnd` in `nextMove.ts`).
+   */
   readonly resumed = new Map<string, HeadStart>()
-  /** The labels of the new steps that the run has passed on the way to its compensations. */
+  /**
+   * The labels of the steps that this run has skipped, to reach the compensations behind them (`skipNewStep` in
+   * `nextMove.ts`).
+   */
   readonly skipped: Array<string> = []
   /** How often coroutines have asked for each label. A wait that was dropped does not count, and a race counts at its end. */
   readonly uses = new Map<string, number>()
-  /** The defects of the steps that this run has run. The journal keeps no stack. */
+  /** The original defects of the steps that have run in this run. Their copies in the journal have no stack trace. */
   readonly defects = new Map<string, unknown>()
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
@@ -124,8 +133,8 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Whether a wait has *rivals*, so that the order of events is open: there are several waits, or an absent fiber may
-   * come back at any time.
+   * Whether a wait has *rivals*, so that different things could happen next: there are several waits, or an absent
+   * fiber may come back at any time.
    */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
@@ -135,7 +144,10 @@ export class WorkflowRun implements RunState {
     return this.lastEvent.millis
   }
 
-  /** Wakes the run, after the present fiber has gone as far as it can. */
+  /**
+   * Tells the loop of `drive.ts` that something has changed. The loop wakes in a later task, so the current fiber first
+   * runs as far as it can.
+   */
   changed(): void {
     const sleeper = this.sleeper
     this.sleeper = undefined
@@ -167,7 +179,11 @@ export class WorkflowRun implements RunState {
     this.changed()
   }
 
-  /** Stops the execution as failed, and returns why. After an interrupt, the caller only gets that as an error. */
+  /**
+   * Called when the workflow's code breaks a rule. Stops the execution as failed, and returns `text` for the caller's
+   * error. An execution that is being interrupted must be able to end, so it is not stopped, and only the caller gets
+   * the error.
+   */
   refuse(text: string): string {
     const message = `${this.label} has failed, and waits to be resumed or interrupted. ${text}`
     if (!this.mustEnd) this.break(Cause.fail(new WorkflowFailed({ message })))
@@ -181,9 +197,10 @@ export class WorkflowRun implements RunState {
   readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.mustEnd)
 
   /**
-   * The compensation log lists the steps of a fork only if the fork began inside `withCompensation`. If only its join
-   * is inside, a failure during the join would leave them done. They may have begun by now, so the execution stalls
-   * instead of failing.
+   * Called when a coroutine waits for other fibers. Stalls the execution if it does so inside `withCompensation`, and
+   * one of these fibers was forked outside. The compensation log does not list the steps of such a fiber, so after a
+   * failure nothing would undo them. These steps may have begun by now, which is why the execution stalls instead of
+   * failing.
    */
   private checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
     const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
@@ -211,8 +228,8 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Records that a finalizer of a child has asked for this work. If the parent starts the child again, the child must
-   * forget such work, so that it can be undone again (`reopen.ts`).
+   * In a child workflow, records that a finalizer has asked for this work. If the parent starts the child again, the
+   * child deletes the outcomes of such work, so that the finalizer really runs again the next time (`reopen.ts`).
    */
   noteUndoing(label: string): void {
     const { journal, nowMillis: at, state } = this
@@ -228,17 +245,20 @@ export class WorkflowRun implements RunState {
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
       const coroutine = this.coroutineOf(fiber)
-      // Only a replay asks for the stored winner of a race. In the compensation log, it would differ from those of the
-      // first run.
+      // A sleep has nothing to undo. A race is left out of the compensation log, too: only a replay asks for its stored
+      // winner, so listing it would make the log differ from that of the first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
       const compensations = owesNothing ? [] : this.compensationLog.around(coroutine)
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
         const wait = this.add(request, { coroutine, compensations, resume }, path)
+        // This effect runs if the coroutine is interrupted. It keeps the coroutine blocked until the run drops the
+        // wait.
         return Effect.callback<void>((dropped) => {
           if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
           wait.interruption = this.coroutines.reason
-          // A replay enters no interrupted step, so only the history knows what its finalizers have done.
+          // The finalizers of an interrupted step may have done further work. A replay does not run that step, so
+          // `failures` must learn of that work from the history.
           for (const label of this.history.givenInside(wait.id, "later")) this.failures.asked(label, coroutine, false)
           wait.resume = () => dropped(Effect.void)
           this.changed()
@@ -248,8 +268,9 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Counts a wait, and says why a person must mend the code before it can end, if so. A job keeps only 500 characters of its
-   * failure, so these texts must stay short.
+   * Counts a new wait in `uses`, and checks it against the rules for workflows. If the wait breaks one, returns a
+   * message that tells how to mend the code. A job keeps only 500 characters of its failure, so these texts must stay
+   * short.
    */
   private faultOf({
     attempt,
@@ -328,6 +349,7 @@ export class WorkflowRun implements RunState {
     const entry = yield* this.ask(request, path)
     const exit = yield* this.decode(label, schemas, entry)
     const coroutine = this.coroutineOf(yield* Effect.fiber)
+    // The backoff of `Activity.retry` belongs to the failure before it. A resume deletes both.
     if (name.includes(prefixes.retry)) this.failures.before(coroutine).at(-1)?.labels.push(label)
     else if (Exit.isSuccess(exit)) this.failures.succeeded(label)
     // A resume repeats only the execution's own work. It keeps a failed signal from outside, which nobody would send
@@ -360,7 +382,8 @@ export class WorkflowRun implements RunState {
 
   private remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
-    // A replay enters no finished step or race, so only the history knows which signals have come there.
+    // A replay does not run the code inside a finished step or race. So the coroutine learns from the history which
+    // signals that code has received.
     for (const label of this.history.givenInside(wait.id))
       if (!isWork(label)) wait.coroutine.signals.add(label, wait.attempt)
     if (wait.coroutine.step !== undefined) wait.coroutine.step.innerWaits--
@@ -369,7 +392,10 @@ export class WorkflowRun implements RunState {
     this.coroutines.hasReturned = false
   }
 
-  /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */
+  /**
+   * Ends a wait by giving it its outcome. If `isLogged` is false, the history gets no new event, and each replay gives
+   * the outcome as soon as it is asked for.
+   */
   give(wait: Wait, entry: Entry, isLogged: boolean): void {
     const { coroutine, compensations, kind, label, name, path } = wait
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.eventOf(wait.id) === undefined
@@ -388,7 +414,10 @@ export class WorkflowRun implements RunState {
     wait.resume(Effect.succeed(entry))
   }
 
-  /** Lets the function pass a step without a result, which does not run. */
+  /**
+   * Ends the wait for a step that returns nothing, without running the step. The function goes on as if it had
+   * succeeded.
+   */
   skip(wait: Wait): void {
     this.skipped.push(wait.label)
     this.remove(wait, undefined)
@@ -397,8 +426,9 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Notes that a step will not run again. One that has lost a race inside its `withCompensation` may have taken effect, so
-   * it stays in the compensation log.
+   * Notes that a step which was interrupted will not run again. Usually this removes its entry `begun`. But a step
+   * inside `withCompensation` that has lost a race may have taken effect. Its entry is kept as `lost`, so that it still
+   * counts as work to undo.
    */
   giveUp({ compensations, interruption, name }: Wait): void {
     const begun = this.journal.get("begun", name)
@@ -407,7 +437,10 @@ export class WorkflowRun implements RunState {
     else this.journal.put("begun", name, { ...begun, value: "lost" }, "later")
   }
 
-  /** Ends a cancelled wait whose work has settled, and lets its coroutine unwind. */
+  /**
+   * Ends the wait of an interrupted coroutine without an outcome, once its work no longer runs. The coroutine can then
+   * run its finalizers and end.
+   */
   drop(wait: Wait, isLogged: boolean): void {
     const isNew = this.history.eventOf(wait.id) === undefined
     this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
@@ -417,7 +450,8 @@ export class WorkflowRun implements RunState {
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     const entry = this.journal.get(wait.kind, wait.name)
     for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)
-    // The function never sees the failure of this step. So it is repeated with the one that has ended its coroutine.
+    // This step has failed, but the function never sees that, because another failure has interrupted its coroutine. A
+    // resume that repeats that other failure must repeat this step, too.
     if (wait.kind === "step" && entry && isFailure(entry) && wait.interruption !== "lost")
       this.failures
         .before(wait.coroutine)
@@ -429,7 +463,8 @@ export class WorkflowRun implements RunState {
 
   /** Starts the function or a finalizer. */
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Coroutine {
-    // Effect interrupts the forks of a fiber before it reports the fiber's end.
+    // When this fiber ends, Effect interrupts its forks before it tells the supervisor of the end. So the reason for
+    // these interruptions is set here, in time.
     const noteEnd = (exit: AnyExit) =>
       Effect.sync(() => void (this.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"))
     return this.coroutines.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)

@@ -48,25 +48,30 @@ const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number
 }
 
 /**
- * Whether the journal must be stored before the run starts work or waits. Beside other waits, that includes the changes
- * that are not urgent. One of them may be the start of a sleep, and a crash during a long step would begin that sleep
- * again.
+ * Whether the journal must be stored before the run starts work or waits. If there are several waits, even changes that
+ * are not urgent must be stored. One of them may be the start of a sleep. If the process crashed during a long step,
+ * that sleep would otherwise begin anew.
  */
 const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
   journal.hasUnsaved(hasRivals ? "later" : "beforeWork") || owned.namesIn("released").length > 0
 
-/** Stores what must precede the work, or else starts it. After that commit the run decides again. */
+/**
+ * Starts the work of some waits. If something must be stored first, this only makes that commit, and the loop then
+ * decides again. Children and queued items are started by that commit itself.
+ */
 const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {
   const { compensationLog, journal, storage } = run
   for (const wait of waits) {
     compensationLog.open(wait)
-    // The extra commit is worth its cost only if a crash during the step could be followed by undoing.
+    // The entry `begun` lets a later run know that a plain step may have taken effect before a crash. It costs an extra
+    // commit, so it is written only if the execution has something to undo.
     const mustMark =
       wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && compensationLog.hasWork
     if (mustMark && journal.get("begun", wait.name)?.value !== "running")
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }
   const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
+  // The commit of a transactional step may also store the unsaved changes, but only if they are few and small.
   const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
   if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
   for (const wait of waits) {
@@ -77,7 +82,10 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
   return undefined
 }
 
-/** Keeps the entry by which `weft problems` finds work that does not end. */
+/**
+ * Updates the journal entry `unsettled`, which names work that should stop but still runs. `weft problems` reports it
+ * after `settleTime`.
+ */
 const noteUnsettled = (run: WorkflowRun): void => {
   const { journal, owned, state } = run
   const [wait] = state._tag === "stopping" ? stepsToSettle(run) : [...run.waits.values()].filter(isCancelled)
@@ -88,7 +96,10 @@ const noteUnsettled = (run: WorkflowRun): void => {
     journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
 }
 
-/** Waits for a change or for a time. A wait that lasts also stores everything, and listens to the inbox. */
+/**
+ * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
+ * `listenAfterMillis`, this first stores all changes, and starts to watch the inbox.
+ */
 const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   if (mustSave(run)) return storage.save()
@@ -153,7 +164,8 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return Effect.andThen(run.storage.save(), Effect.fail(error))
     }
     case "suspend":
-      // Whether an outcome of released work will come is known only after this commit.
+      // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
+      // must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
       return checkRoom(run, 0) ?? suspend(run)
   }

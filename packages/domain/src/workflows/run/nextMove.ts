@@ -1,12 +1,22 @@
 /**
  * Decides what a run does when all its coroutines are blocked. It only reads the run; `drive.ts` makes the move.
  *
- * The first rule that applies counts: repeat the history, settle what is cancelled, give what has come, stop if the
- * execution is interrupted, start work, and else wait or suspend. `decide` has that order.
+ * `decide` tries these rules in order, and the first that applies gives the move:
+ * - Repeat the next event of the history.
+ * - Bring a cancelled wait closer to its end.
+ * - Give a wait an outcome that is there.
+ * - If the execution was interrupted, interrupt its function.
+ * - Start work.
+ * - Wait in this process, or suspend.
  *
  * The *function* is the body of the workflow. A wait is *cancelled* if its coroutine is interrupted or about to be, and
  * has *settled* once its work no longer runs. An *arrival* is a signal, the end of a sleep, or the outcome of a child.
  * A *lone* step ran while the run had no other wait, and so needs no event in the history.
+ *
+ * The *state* of a run is `running` at first. It is `stopping` once an interrupt of the execution has arrived, until
+ * the function is interrupted. It is `collecting` if an earlier run has begun to undo the execution: the function is
+ * then replayed only to register its compensations. A *plain* step is one that is no transaction. An *inner* wait is
+ * one that the code of a step has asked for.
  */
 import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../interop/fibers.ts"
@@ -41,7 +51,10 @@ export type Move =
 export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
-/** How long a run waits for an absent coroutine that may ask for something earlier, in milliseconds. */
+/**
+ * How many milliseconds a run waits for an absent coroutine, which may still ask for a signal that has come earlier
+ * than the next one to give.
+ */
 const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
@@ -54,7 +67,7 @@ const maxSleepInRunMillis = 1_000
  */
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
-/** Most new steps that one run passes on the way to its compensations. A loop could ask for ever more. */
+/** Most steps that one run skips to reach its compensations (`skipNewStep`). A loop could ask for ever more of them. */
 const maxSkips = 100
 
 const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
@@ -64,14 +77,20 @@ const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
 export const dueOf = ({ journal }: WorkflowRun, { kind, name }: Wait): number | undefined =>
   kind === "signal" ? journal.get("clock", name)?.value : undefined
 
-/** Returns the entry of a wait. The start of a child that was stopped since does not answer a new start. */
+/**
+ * Returns the journal entry that answers a wait, if there is one. For the start of a child, the entry of an earlier
+ * start does not count if that child was stopped since: it must be started anew.
+ */
 const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
   const isStopped = wait.kind === "owned" && (run.owned.stateOf(wait.name) ?? "running") !== "running"
   const startsAnew = isStopped && run.history.eventOf(wait.id) === undefined && allowsWork(run, wait)
   return startsAnew ? undefined : run.journal.get(wait.kind, wait.name)
 }
 
-/** Returns the entry that answers a wait, or the end of its sleep if that is due by `millis`. */
+/**
+ * Returns the entry that answers a wait. For a sleep that is due by `millis`, makes up an entry with the time of its
+ * end.
+ */
 const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis): Entry | undefined => {
   if (wait.state._tag !== "idle") return undefined
   const due = dueOf(run, wait)
@@ -82,7 +101,10 @@ const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis
 const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean =>
   run.coroutines.absent(step).some((it) => it.isAwaited)
 
-/** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
+/**
+ * Whether a step is doing something now. A step that only waits for data is not. Neither is one whose inner waits are
+ * all unanswered. Signals that came at or after `before` don't count as answers.
+ */
 const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {
   const { _tag } = wait.state
   if (_tag !== "running" && _tag !== "aborting") return _tag === "committing"
@@ -93,20 +115,29 @@ const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean =>
   return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
 }
 
-/** Whether the state of the run allows new work for a wait. A step that runs may finish with all its parts. */
+/**
+ * Whether new work may start for a wait. An execution that is stopping starts no new step. But a step that already runs
+ * may finish, so its inner waits may start work.
+ */
 export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolean =>
   _tag !== "closed" &&
   !isCancelled(wait) &&
   (wait.coroutine.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
 
-/** Whether a crash has cut off a plain step that must end before anything is undone. */
+/**
+ * Whether a plain step was running when an earlier run crashed. It may have taken effect, so it must run again to its
+ * end before anything is undone.
+ */
 const mustSettle = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait): boolean =>
   kind === "step" &&
   journal.get("begun", name)?.value === "running" &&
   interruption !== "lost" &&
   !journal.has("interrupt", "unsafe")
 
-/** Whether an earlier start of a child or an item is in the way. A child that runs can still be detached. */
+/**
+ * Whether a child or an item can't be started now, because an earlier start of it has not stopped yet. Detaching a
+ * child that runs is allowed.
+ */
 const isTaken = ({ owned }: WorkflowRun, { kind, name }: Wait): boolean => {
   const state = owned.stateOf(name) ?? "stopped"
   return state === "running" ? kind !== "detached" : state !== "stopped"
@@ -130,6 +161,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =
   const wanted = waits.filter((wait) => canStart(run, wait))
   if (wanted.length === 0) return undefined
   const names = new Set([...run.waits.values()].flatMap(({ name, state }) => (state._tag === "idle" ? [] : name)))
+  // Keep a wait only if its name is new: adding the name makes the set grow.
   const firsts = wanted.filter(({ name }) => names.size < names.add(name).size)
   return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
 }
@@ -144,8 +176,9 @@ const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
     : { _tag: "give", wait, entry, isLogged }
 
 /**
- * Inside `withCompensation`, the interruption of a coroutine is deferred (`CompensationLog.ts`). Returns the move that
- * lets it through, once no wait is left below that coroutine, and no success is on its way to a compensation.
+ * Inside `withCompensation`, the interruption of a coroutine is held back (`CompensationLog.ts`). Returns the move that
+ * delivers such an interruption. That is allowed once neither the coroutine nor its descendants have a wait left, and
+ * none of them is about to register the compensation for a success.
  */
 const endDeferral = (run: WorkflowRun): Move | undefined => {
   if (run.coroutines.deferred.size === 0) return undefined
@@ -166,7 +199,8 @@ const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
 /** Returns the move that repeats a stored event, if its wait is ready for it. */
 const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
   if (event.id === stopId) {
-    // Lone steps have no events, so the function may not have come as far as it was at the interrupt.
+    // The next event is the interrupt of the function. Lone steps have no events, so the function may not yet have come
+    // as far as it was at that interrupt. Their stored outcomes are given first.
     const fresh = freshWaits(run).filter((wait) => entryOf(run, wait)?.unwinds !== true)
     return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
   }
@@ -175,15 +209,18 @@ const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
   if (event.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
-  // A timer may have interrupted the coroutine while its step ran. The stored outcome must not overtake that timer.
+  // In the earlier run, the coroutine was interrupted before it got this outcome, perhaps by a timer such as
+  // `Effect.timeout`. In this replay it is not interrupted yet. So wait for that timer, instead of giving the outcome
+  // first.
   const isEarly = event.how === "late" && !isCancelled(wait) && run.coroutines.absent().length > 0
   const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.shared.settleMillis
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
 /**
- * Waits for an absent coroutine. The run has much more patience if the history or the compensation log says that it
- * will come back.
+ * Returns a move that waits for an absent coroutine, if there is one. Usually the run waits only `patienceMillis`. It
+ * waits up to `settleTime` if it needs the coroutine: for the next event of the history, or for a compensation that is
+ * still missing.
  */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
@@ -192,7 +229,10 @@ const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
 
-/** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
+/**
+ * An execution that is being undone starts no new step, such as one that a deploy has added. But the replay may have to
+ * get past that step to register a missing compensation. If the step returns nothing, the returned move skips it.
+ */
 const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const isVoid = ({ work }: Wait) => work !== undefined && work._tag !== "outside" && work.isVoid
   const wait = waits.find((it) => isVoid(it) && isUnstarted(run, it) && !canStart(run, it) && !isCancelled(it))
@@ -210,7 +250,10 @@ const earliest = <A>(all: Iterable<A>, rank: (each: A) => number | undefined): A
   return best
 }
 
-/** Gives the outcome of a step. It goes before a signal that the run has not given yet, because the step has taken effect. */
+/**
+ * Gives the earliest outcome of a step. Steps go before signals that the run has not given yet, because a step has
+ * already taken effect.
+ */
 const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
   const wait = earliest(waits, (each) => (each.kind === "signal" ? undefined : answerTo(run, each)?.at))
   return wait && endOf(wait, answerTo(run, wait)!, isLogged)
@@ -218,8 +261,9 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 
 /**
  * Handles a *gap* in a replay: no coroutine is ready for the next stored event. The coroutine that the event is for may
- * be absent, or behind a step that has no event: a lone one, or one that a deploy has added. Later events wait for
- * these, and else the run passes the gap.
+ * be absent. Or it may be waiting for a step that has no event: a lone step, or one that a deploy has added. The run
+ * first waits for that coroutine, or ends that step, and holds back the later events meanwhile. If nothing of this
+ * helps, it gives up on the events that nobody asks for. `fresh` are the waits without a stored event.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
@@ -227,7 +271,8 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   const later = earliest(stored, (event) => repeat(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
   if (history.next === undefined) return undefined
-  // A step without an event has ended after the absent coroutine came back, or else it would have an event.
+  // If the next event is `asked`, wait for the absent coroutine before giving any step without an event. Such a step
+  // must have ended after that coroutine came back. Otherwise it would not have been lone, and would have an event.
   const ready =
     (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
     settle(run, fresh, later === undefined) ??
@@ -237,7 +282,8 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   if (later === undefined)
     return run.coroutines.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
-  // The events after the gap may stop the same child again, and its end would cause the next replay.
+  // Don't restart a stopped child here. The events after the gap may stop it again, its end would wake the execution
+  // for another replay, and that replay would restart it once more.
   const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
   return (
     start(run, added) ??
@@ -258,13 +304,15 @@ const settleOne = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | unde
     const goesOn = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
     return goesOn ? undefined : { _tag: "abort", wait }
   }
-  // The end of a race must not hide a fault. The entry with its name may be that of another wait.
+  // The wait has broken a rule (`fault`). Losing a race must not hide that, so only an interrupt of the execution drops
+  // it. A journal entry with its name is not used either, because that may belong to another wait.
   if (state._tag === "paused" && state.fault !== undefined)
     return run.journal.has("interrupt") && !mustSettle(run, wait) ? drop : undefined
   const entry = run.journal.get(wait.kind, name)
   if (entry !== undefined) return endOf(wait, entry, isLogged)
   if (mustSettle(run, wait)) return undefined
-  // A child inside `withCompensation` may succeed before it stops.
+  // A child inside `withCompensation` may still succeed before it stops, and must be undone then. So the wait stays
+  // until the child has ended.
   const owned = work?._tag === "outside" && interruption === undefined ? run.owned.stateOf(name) : undefined
   if (owned === "running") return run.owned.isNeeded(name) ? drop : { _tag: "release", wait }
   return owned === "released" || owned === "stopping" ? undefined : drop
@@ -283,8 +331,9 @@ const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean)
 }
 
 /**
- * A crash may have cut off a step before the journal knew that it waits for a signal. So if a signal has come before a
- * timer, and no other coroutine has taken it, the step may ask for it first.
+ * Returns a head start (see `headStartEnd`) for a step that a crash may have cut off. The step may have been waiting
+ * for a signal without the journal knowing that yet. So if a signal has come before `at`, when `timer` ended, and no
+ * other coroutine has taken that signal, the step gets time to ask for it.
  */
 const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
   const { history, journal, startMillis } = run
@@ -299,7 +348,13 @@ const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): 
   return { cameMillis: journal.get("clock", timer.name)?.at ?? at, givenMillis: startMillis }
 }
 
-/** Returns until when a step holds back an arrival that was overdue before the step could begin. */
+/**
+ * Returns until when an arrival must be held back for a step, or 0 if not at all. This is the step's *head start*.
+ *
+ * Suppose that a signal came in time, but the execution ran only after its time limit had passed, too. The step that
+ * follows the signal could not begin before now, so the overdue limit would beat it at once. Instead the step gets
+ * about as much time as it had between the signal and the limit. `at` is the time of the arrival.
+ */
 const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
   if (step.kind !== "step" || isTimer(step.name) || arrival.coroutine.step !== undefined) return 0
   const lead =
@@ -318,7 +373,11 @@ const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
   )
 }
 
-/** After an interrupt, the function gets only what has come before. A time limit may still end a step that hangs. */
+/**
+ * Whether an arrival with the time `at` may still be given. After an interrupt of the execution, the function gets only
+ * what has come before the interrupt. The end of a sleep is also given while steps still run, so that a time limit can
+ * end a step that hangs.
+ */
 const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
   const { _tag } = run.state
   if ((_tag !== "stopping" && _tag !== "collecting") || wait.coroutine.step || run.history.wasGiven(wait.label))
@@ -335,13 +394,15 @@ const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undef
   })
   if (wait === undefined) return undefined
   const entry = answerTo(run, wait)!
-  // If the arrival won against a step whose commit is on its way, that step would write after it has lost.
+  // Wait while a transactional step is committing. If the arrival won a race against that step now, the step would
+  // write although it has lost.
   if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
   const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (ahead[0] !== undefined) {
     const inner = waits.filter(({ coroutine }) => coroutine.step !== undefined)
     return start(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
   }
+  // An absent coroutine may come back and ask for something that has arrived earlier, which must be given first.
   const mayBeOvertaken = hasAbsent(run, wait.coroutine.step) && hasUnasked(run, entry.at)
   return (
     (mayBeOvertaken ? waitUntil(run, run.storage.knownMillis + patienceMillis) : undefined) ?? endOf(wait, entry, true)
@@ -352,7 +413,10 @@ const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undef
 export const stepsToSettle = (run: WorkflowRun): ReadonlyArray<Wait> =>
   [...run.waits.values()].filter((it) => !isTimer(it.name) && (isInFlight(run, it) || canStart(run, it)))
 
-/** Once the function has come as far as before, and its steps have ended, it gets its interrupt. */
+/**
+ * For an execution that is interrupted or being undone. Stops its children, and waits until its steps have ended and
+ * the function has come as far as in earlier runs. Only then does it interrupt the function.
+ */
 const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const { _tag } = run.state
   if (_tag !== "stopping" && _tag !== "collecting") return undefined
@@ -363,14 +427,14 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
 }
 
 /**
- * Whether an absent coroutine will go on by itself, as after a timer or a promise. A semaphore or a queue may wait for
- * a coroutine that waits for days.
+ * Whether an absent coroutine will go on by itself, as after a timer or a promise. One that waits for a semaphore or a
+ * queue may not: it may depend on another coroutine, which in turn waits days for a signal.
  */
 const comesBack = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
 /**
- * Whether an absent coroutine keeps the run from suspending. One that goes on by itself does. So does an
- * uninterruptible one: a suspension would wait for it, after interrupting the coroutine that could wake it.
+ * Whether an absent coroutine keeps the run from suspending. That is so if it will go on by itself. It is also so if it
+ * is uninterruptible: a suspension would wait for its end, after having interrupted the coroutine that could wake it.
  */
 const keepsRun = (coroutine: Coroutine): boolean =>
   coroutine.isAwaited && (comesBack(coroutine) || !isInterruptible(coroutine.fiber))
@@ -384,7 +448,8 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
-  // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.
+  // A wait is left that an earlier run has dropped, but nothing is going to interrupt it now. So the code has changed,
+  // and the stored event is discarded.
   const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "revive", wait: dropped }
   if (dueMillis - run.nowMillis <= maxSleepInRunMillis) return { _tag: "wait", untilMillis: dueMillis }
@@ -393,7 +458,8 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   const stayMillis = Math.max(
     lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
     absent.length > 0 ? patienceMillis : 0,
-    // The function may wait for a fork through a queue, as a stream does. Each replay would start its timer again.
+    // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber sleeps and the
+    // run suspended, each replay would start the sleep anew. So the run stays for up to `settleTime`.
     hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
   )
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
@@ -422,7 +488,10 @@ const decide = (run: WorkflowRun): Move => {
   return stop(run, waits) ?? start(run, waits) ?? rest(run, waits, dueMillis)
 }
 
-/** A worker that stops lets its steps end, with all their parts. It begins no other, and suspends as soon as it can. */
+/**
+ * Replaces a move when the worker is shutting down. The steps that run may finish, and may start their inner waits. No
+ * other step starts, and the run suspends as soon as it can.
+ */
 const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move => {
   const waits = [...run.waits.values()]
   const parts = start(

@@ -28,7 +28,7 @@ import { drive, lacksCompensations } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
-/** A failure that waits for a resume. */
+/** The execution has failed, and waits until an operator resumes it. */
 export interface Halted extends Question, Repair {
   readonly _tag: "Halted"
   readonly error?: unknown
@@ -44,7 +44,10 @@ export interface Suspended {
 
 export type Result = { readonly _tag: "Ended"; readonly exit: AnyExit } | Halted | Suspended
 
-/** The shortest time until a suspended execution looks again at something that sends it no signal, in milliseconds. */
+/**
+ * If a coroutine waits for something in memory, no signal will wake its suspended execution. The execution then runs
+ * again after half its age, but at least after this many milliseconds.
+ */
 const minLookAgainMillis = 60_000
 
 const isInterruption = (exit: AnyExit): boolean => Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
@@ -86,7 +89,8 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   for (const { state } of waits)
     if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
   if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
-  // A semaphore or a queue in memory most likely waits for another coroutine. If it does not, only a later run can find out.
+  // A coroutine that waits for a semaphore or a queue in memory most likely depends on another coroutine, whose signal
+  // will wake the execution. In case it does not, the execution also runs again after a while.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
   const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
   const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
@@ -99,7 +103,10 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   }
 }
 
-/** Drives a coroutine to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
+/**
+ * Makes moves until a coroutine has ended. Then interrupts its forks that still have waits, and lets these waits end.
+ * Returns the coroutine's exit, or `undefined` if the run must pause.
+ */
 const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Coroutine) {
   if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
   const exit = fiber.pollUnsafe()!
@@ -122,12 +129,13 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   if (Exit.isSuccess(exit)) return exit
   const halted = haltedBy(run, exit.cause, false)
   const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
+  // `escapes`: the failure does not become the execution's result, so the job fails and is retried.
   const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
   if (halts || (journal.has("parents") && (!escapes || journal.has("interrupt")))) {
     const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices }
     journal.put("repair", "", { at: run.nowMillis, value }, "later")
   }
-  // Someone who interrupts such an execution wants it to end.
+  // An execution that was interrupted must end, instead of waiting for a resume or being retried.
   if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
   if (halts) return halted
   if (escapes) return yield* Effect.die(Cause.squash(exit.cause))
@@ -161,6 +169,7 @@ const finalize = Effect.fnUntraced(function* (
     const [label] = run.compensationLog.labelsOf(finalizer)
     if (label !== undefined && Exit.isSuccess(ending)) continue
     run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
+    // Forget the failures so far, so that a halt in this finalizer names only its own.
     run.failures.take(undefined)
     const coroutine = run.fork(
       run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
@@ -170,7 +179,8 @@ const finalize = Effect.fnUntraced(function* (
     if (exit === undefined) {
       const pause = pauseOf(run, true)
       if (pause._tag === "Halted") return allOf([...halts, pause])
-      // The next worker must still run the other compensations.
+      // If the worker is shutting down, suspend instead of halting, so that the next worker runs the other
+      // compensations.
       return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
@@ -187,7 +197,10 @@ const finalize = Effect.fnUntraced(function* (
 
 const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
 
-/** Stops what the execution still owns at its end. A child waits for that, because its parent may undo it at once. */
+/**
+ * Stops the children and items that the execution still owns at its end. If the execution is itself a child, it waits
+ * until they have stopped, because its parent may begin to undo it as soon as it has ended.
+ */
 const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
   const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
   if (left.length > 0)
@@ -210,7 +223,8 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter(
       (each) => !compensationLog.isDurable(each)
     )
-    // A release that asks for a step interrupts its fiber, which must not be that of the job.
+    // Each finalizer runs in a fiber of its own. If it asks for a step, the closed run interrupts that fiber, and this
+    // must not hit the fiber of the job.
     return Effect.forEach(left.reverse(), (release) =>
       Effect.suspend(() => release(Exit.void)).pipe(
         Effect.catchCauseIf(Cause.hasDies, (cause) =>
@@ -228,7 +242,8 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
   const exit = yield* exitOf(run, run.fork(body, context))
   if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
-  // Mended code may go further than the function did when it failed.
+  // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further
+  // than the code that failed. So the function is stopped here.
   if (exit === undefined) yield* run.close
   const ending = yield* endingOf(run, exit ?? Exit.void)
   if (ending._tag === "Halted") return ending

@@ -40,7 +40,7 @@ export type DataWait = readonly [watcher: string, number: number]
 
 /** The value of an execution's job: what the last run has waited for. */
 const Suspension = Schema.Struct({
-  /** The first few of these, each made by `labelOf`. */
+  /** The labels of the first few things that it waits for (`labelOf`). */
   waitsFor: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set if a step waits for data. */
   wait: Schema.optionalKey(DataWait)
@@ -73,7 +73,10 @@ export const together = { concurrency: "unbounded" } as const
 
 export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
 
-/** Several entries may be of one millisecond. Their versions tell their order, unless a restore has written them. */
+/**
+ * Returns the entries of an execution in the order of their commits. Their times are not enough, because several may be
+ * of the same millisecond. So this sorts by version, which is right unless a restore has written the entries.
+ */
 export const inCommitOrder = Effect.fnUntraced(function* (map: DMap.DMap<Key, Entry>, ref: Ref) {
   const keys = yield* map.keys({ prefix: ref })
   return (yield* Effect.forEach(keys, (key) => map.getVersioned(key), together))
@@ -86,7 +89,10 @@ export const inCommitOrder = Effect.fnUntraced(function* (map: DMap.DMap<Key, En
 export class Executions {
   readonly name: string
   readonly journal: DMap.DMap<Key, Entry>
-  /** The signals and interrupts that no run has moved to the journal yet. So a run reads and hears only what is new. */
+  /**
+   * The signals and interrupts that no run has moved to the journal yet. They have a map of their own, so that a run
+   * can read and watch only what is new.
+   */
   readonly inbox: DMap.DMap<Key, Entry>
   /**
    * A copy of each journal entry of the kind `unsettled`, which names work that should have stopped by some time. So
@@ -138,7 +144,10 @@ export class Executions {
     return queue
   }
 
-  /** Returns the inbox of an execution. Entries of one millisecond get fractions, in the order of their commits. */
+  /**
+   * Returns the entries in the inbox of an execution. If several have the same time, adds fractions of a millisecond to
+   * the times, so that they sort in the order of their commits.
+   */
   readonly arrivals = Effect.fnUntraced({ self: this }, function* (ref: Ref) {
     const all: Stored = yield* this.inbox.entries({ prefix: ref })
     if (new Set(all.map(([, { at }]) => at)).size === all.length) return all
@@ -186,8 +195,11 @@ export class Executions {
   })
 
   /**
-   * Starts a child that the journal of `parent` does not have. Returns its outcome if it has one. Otherwise the parent gets
-   * that as a signal. With `earlier`, the parent has stopped the child before, or has forgotten its outcome.
+   * Starts a child for `parent`, whose journal has no outcome of it. If the child has an outcome already, returns that.
+   * Otherwise the parent will get the outcome as a signal.
+   *
+   * `earlier` is the parent's entry from an earlier start of the same child. It is given if the parent has stopped the
+   * child since, or if a resume has deleted the child's outcome.
    */
   readonly startChild = Effect.fnUntraced(
     { self: this },
@@ -200,8 +212,8 @@ export class Executions {
         return { cause: [{ defect }] } satisfies Outcome
       }
       if (result !== undefined && earlier) yield* this.reopen(ref, payload, result, earlier)
-      // This parent has never started the child. So the result belongs to the child of an earlier execution with the
-      // parent's key, and is deleted.
+      // The child has a result and names this parent as its owner, but the parent has never started it. So it was the
+      // child of an earlier execution that had the same key as the parent. It is deleted, and then starts anew.
       else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
       if (yield* this.start(ref, payload)) return yield* Effect.as(this.setParents(ref, [parent], parent), undefined)
       if (yield* this.isAbove(ref, parent)) {
@@ -213,7 +225,11 @@ export class Executions {
     }
   )
 
-  /** Takes back the end of a child. Its next run does the rest. A success is forgotten only if the parent has undone it. */
+  /**
+   * Makes a child that has ended run again: removes its result and its interrupts, and marks it as `reopened`. Its next
+   * run then cleans up its journal (`reopen.ts`). A child that had succeeded counts as undone as a whole, because its
+   * parent has compensated it.
+   */
   private readonly reopen = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
@@ -245,8 +261,12 @@ export class Executions {
     )
   }
 
-  /** Stops work that `ref` owns under `name`, and returns its new state. A child that others need goes on for them. */
+  /**
+   * Stops a child or an item that `ref` owns under `name`, and returns its new state. A child that has other parents
+   * keeps running for them.
+   */
   readonly release = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string, owned: Owned) {
+    // The work has ended already, and its outcome is in the inbox.
     if (yield* this.inbox.has([...ref, "signal", name])) return "stopping"
     if ("item" in owned) {
       const [queue, id] = [this.itemQueue(owned.item[0]), owned.item[1]]
@@ -279,8 +299,8 @@ export class Executions {
    * Stores a signal, unless it has a value already, and wakes its execution. A run in progress needs no wake-up, because
    * it suspends only if its inbox is empty.
    *
-   * If the execution does not exist, the signal is kept for `earlyMillis`, or dropped without that. A child that has ended
-   * keeps it, too, because its parent may start it again.
+   * If the execution does not exist yet, the signal is kept for `earlyMillis`. Without `earlyMillis`, it is dropped. If
+   * the execution has ended, the signal is kept only if it is a child, because its parent may start it again.
    */
   readonly signal = Effect.fnUntraced(
     { self: this },
@@ -330,7 +350,8 @@ export class Executions {
   readonly end = Effect.fnUntraced({ self: this }, function* (ref: Ref, outcome: Outcome, ending: Ending) {
     const at = yield* now
     const queue = this.queue(ref[0])
-    // A `resume` during the last run has added another job. Without one, `remove` would ask the store for the inbox.
+    // A `resume` during the last run may have added another job, which must go. This looks before it removes, because
+    // `remove` of a job that is not there would cost a round trip, to read the queue's inbox of SQL jobs.
     if (Option.isSome(yield* queue.get(ref[1]))) yield* queue.remove(ref[1])
     yield* this.results.set(ref, { at, value: outcome })
     yield* this.ended.set([ref[0], at, ref[1]], ending)
@@ -338,8 +359,9 @@ export class Executions {
   })
 
   /**
-   * Deletes a part of an execution that has ended, and returns whether more is left. The result goes last. Until then the
-   * execution counts as ended, so no new one gets a part of its journal.
+   * Deletes a part of an execution that has ended, and returns whether more is left. The result is deleted last. Until
+   * then the execution counts as ended, so no new execution with the same id can start and find the rest of the old
+   * journal.
    */
   readonly deleteSome = Effect.fnUntraced({ self: this }, function* (key: readonly [string, number, string]) {
     const { ended, inbox, journal, results } = this
@@ -349,7 +371,8 @@ export class Executions {
       [ended.has(key), journal.keys(page), inbox.keys(page), results.has(ref)],
       together
     )
-    // Another process was faster, and the journal may be that of a new execution.
+    // Another process has deleted the execution already. The journal may now belong to a new execution with the same
+    // id.
     if (!exists) return false
     for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
       // The cast is right, because the kind of an entry says what it has.
@@ -357,7 +380,8 @@ export class Executions {
       if ("item" in owned) yield* this.itemQueue(owned.item[0]).remove(owned.item[1])
     }
     const isMore = keys.length === maxDeleted || unread.length === maxDeleted
-    // Its owner must recognize a child until that is gone, and must not start it again with a part of its journal.
+    // If more is left, keep the entry `parents`, so that the owner still recognizes its child. But delete `start` at
+    // once, so that the owner can't start the child again with half a journal.
     yield* journal.removeMany(
       isMore ? [...keys.filter(([, , kind]) => kind !== "parents"), [...ref, "start", ""]] : keys
     )

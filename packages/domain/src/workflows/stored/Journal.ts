@@ -22,7 +22,7 @@ export interface Change {
 /** Most events in one entry. */
 const maxEvents = 50
 
-/** What `maxJournalEntries` counts. The other kinds only say more about these. */
+/** The kinds of entries that `maxJournalEntries` counts. Entries of the other kinds only add details to these. */
 const counted: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
 
 const noEntries: ReadonlyMap<string, Entry> = new Map()
@@ -79,7 +79,7 @@ export class Journal {
     return this.events.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))
   }
 
-  /** Takes an entry that the store has. */
+  /** Updates the copy in memory, without marking anything as unsaved. For entries that the store has already. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
     this.totalBytes += bytesOf(entry) - bytesOf(this.get(kind, name))
     if (entry === undefined) this.kinds.get(kind)?.delete(name)
@@ -94,7 +94,10 @@ export class Journal {
     if (this.has(kind, name)) this.change({ kind, name, entry: undefined, urgency, isFromInbox: false })
   }
 
-  /** Moves an entry from the inbox to the journal, unless that has one. `undefined` only deletes it. */
+  /**
+   * Moves an entry from the inbox to the journal. If the journal has an entry with that label already, it keeps that
+   * one. If `entry` is `undefined`, the entry is only deleted from the inbox.
+   */
   takeFromInbox(kind: Kind, name: string, entry: Entry | undefined): void {
     this.change({ kind, name, entry: this.get(kind, name) ?? entry, urgency: "later", isFromInbox: true })
   }
@@ -106,6 +109,7 @@ export class Journal {
   private change(change: Change): void {
     const { entry, kind, name } = change
     const before = this.unsavedChanges.get(labelOf(kind, name))
+    // The new change replaces an unsaved one of the same entry. `saved` only takes the old one off the list.
     if (before !== undefined) this.saved([before])
     const urgency = change.urgency === "later" ? (before?.urgency ?? "later") : change.urgency
     const isFromInbox = change.isFromInbox || before?.isFromInbox === true
@@ -119,7 +123,10 @@ export class Journal {
     if (urgency !== "later") this.eventsUrgency = urgency
   }
 
-  /** Forgets the outcomes with these labels, so that their work happens again. A child stays known, as one that has stopped. */
+  /**
+   * Deletes the outcomes with these labels, so that their work runs again. The entry of a child or an item is kept,
+   * with the state `stopped`.
+   */
   forget(labels: ReadonlyArray<string>): void {
     for (const [kind, name] of labels.map(partsOf)) {
       if (kind !== "owned") this.remove(kind, name, "now")
@@ -137,7 +144,10 @@ export class Journal {
     return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.eventsUrgency !== "later"))
   }
 
-  /** Returns the changes, the oldest first. An event comes after the outcome that it gives, so any beginning can be stored. */
+  /**
+   * Returns the unsaved changes, the oldest first. Before that, it packs the new events into entries. So each event
+   * comes after the outcome that it refers to, and the caller may store only the first part of the list.
+   */
   unsaved(nowMillis: number): ReadonlyArray<Change> {
     while (this.newEvents.length > 0) {
       const entry = { at: nowMillis, value: this.newEvents.splice(0, maxEvents) }

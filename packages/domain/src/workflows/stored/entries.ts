@@ -25,7 +25,10 @@ export type Ending = typeof Ending.Type
 /** Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. */
 export type Parents = { readonly all: ReadonlyArray<Ref>; readonly owner?: Ref }
 
-/** The labels of what a resume forgets: by itself, and for each step that an operator may name instead. */
+/**
+ * Which journal entries a resume deletes. `forget` has the labels that it deletes by default. `choices` has, for each
+ * step that an operator may name instead, the labels to delete then.
+ */
 export const Repair = Schema.Struct({
   forget: Schema.Array(Schema.String),
   choices: Schema.Record(Schema.String, Schema.Array(Schema.String))
@@ -42,8 +45,10 @@ export type Halt = Repair & {
 /**
  * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
  *
- * `released`: no coroutine needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
- * `isUndone`: a compensation has covered it as a whole, although it may not have succeeded.
+ * `released`: no coroutine needs the work any more. `stopping`: the work has been told to stop, and its outcome will
+ * still come. `stopped`: no outcome will come.
+ *
+ * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
  */
 export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
   | { readonly child: Ref }
@@ -64,19 +69,29 @@ export interface Values {
   /** The payload. */
   readonly start: Schema.Json
   readonly parents: Parents
-  /** Set when a parent starts its child again, until a run has prepared for that (`reopen.ts`). `isUndone`: as a whole. */
+  /**
+   * Set when a parent starts its child again, until the child's next run has cleaned up the journal (`reopen.ts`).
+   * `isUndone` says that the parent has undone the child as a whole.
+   */
   readonly reopened: { readonly isUndone: boolean; readonly round: number }
   /**
-   * The *round* of a child's idempotency keys: a number in these keys that grows when its parent starts it again. Under
-   * the label of a step without its attempt, the round of that step.
+   * The *round* of a child's idempotency keys: a number in these keys that grows when its parent starts it again. The
+   * entry with the name "" has the current round. A step that stays in an older round has an entry of its own, whose
+   * name is the step's label without the attempt number.
    */
   readonly round: number
   /** The `Repair` of the function's last failure, if the execution may go on after it. */
   readonly repair: Repair
-  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one undoes. */
+  /**
+   * Only in a child: marks work that a finalizer has asked for. The name is the label of that work. The value is the
+   * label of what the finalizer undoes.
+   */
   readonly undoing: string
   readonly step: Outcome
-  /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
+  /**
+   * Marks a step that has begun, and has no outcome yet. After a crash or a suspension it must run again, unless it has
+   * `lost` a race.
+   */
   readonly begun: "running" | "waiting" | "lost"
   /** When a durable sleep ends. */
   readonly clock: number
@@ -133,13 +148,13 @@ export const Entry = Schema.Struct({
   repair: Schema.optionalKey(Repair),
   /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),
-  /** Set for a step of a handler that began after the function had got its interrupt. */
+  /** Set for a step that began after the function was interrupted, such as one in an `onInterrupt` handler. */
   unwinds: Schema.optionalKey(Schema.Boolean),
   /** The label of the work whose compensation has run this step, or the position of a finalizer without one. */
   undoes: Schema.optionalKey(Schema.String),
   /**
-   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose coroutines add
-   * compensations or keep children.
+   * Set for a signal that each replay sends again. That is a signal that the function sends to its own execution, or
+   * the winner of a race that must be run again, because its sides register compensations or start children.
    */
   mustReplay: Schema.optionalKey(Schema.Boolean)
 })

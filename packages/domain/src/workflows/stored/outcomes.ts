@@ -1,4 +1,7 @@
-/** Converts the outcomes of steps and executions to JSON and back, and says which failures are no outcome. */
+/**
+ * Converts the outcomes of steps and executions to JSON and back. Also decides which failures, such as outages, are not
+ * stored as outcomes, but *stall* the execution: its job is retried.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -31,7 +34,7 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
   if (codec === undefined) {
     // The cast is right: the types of Effect's engine make each caller provide the services of its Schemas.
     const given = schema as Schema.Codec<unknown, unknown>
-    // Most steps and all clocks have no result. They store `null`, without a mark.
+    // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
     const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
     codecs.set(schema, (codec = { encode: Schema.encodeUnknownEffect(json), decode: Schema.decodeUnknownEffect(json) }))
   }
@@ -57,8 +60,9 @@ export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>):
 }
 
 /**
- * The errors and defects that were read from the store. One may look like an outage, as in a signal that another process
- * has sent. But each replay reads it again, so a stall would never end.
+ * The errors and defects that were decoded from stored outcomes. Such an error may look like an outage, for example if
+ * another process has sent a `StoreError` as a signal. It must not stall the execution, because each replay would read
+ * it again, and the stall would never end.
  */
 const storedErrors = sharedByCopies("storedErrors", () => new WeakSet<object>())
 
@@ -96,7 +100,8 @@ const isForeign = (error: unknown): boolean => {
  * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
  * read the data. It does not matter whether the error has become a defect, or the `cause` of another error.
  *
- * A wrong login or a slow statement may last for ever. So it is an outcome for an execution that `mustEnd`.
+ * A refusal by the user's SQL database, such as a wrong login or a statement timeout, may last for ever. So it does not
+ * stall an execution that is being interrupted (`mustEnd`), and counts as an ordinary failure there.
  */
 export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
   cause.reasons.some((reason) => {

@@ -3,8 +3,8 @@
  * resumes the parent. `handleJob.ts` calls this before the child's next run. Pure.
  *
  * The child *forgets* its failure, the steps that were undone, and the steps that undid them: their entries are
- * deleted, so they can run again. It keeps its signals and all other steps. A crash may store only the first of these
- * changes. So they come in an order in which the next run can do the rest.
+ * deleted, so they can run again. It keeps its signals and all other steps. These changes may take several commits,
+ * with a crash in between. So they are made in an order that lets the next run call `reopen` again and do the rest.
  */
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, partsOf, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
@@ -23,7 +23,7 @@ const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "
     )
   )
 
-/** Adds the steps and races around some work, and all inside it. */
+/** Returns the labels together with those of related work: the steps and races around each, and all work inside it. */
 const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
   const given = new Set(labels)
   const related = journal.paths.filter((path) => path.some((label) => given.has(label)))
@@ -48,7 +48,10 @@ const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
   journal.put("round", "", { at, value: value.round }, "now")
 }
 
-/** The sleeps that the child did not live to see end, the work that it has stopped, and the signals that each replay sends. */
+/**
+ * Returns further labels that the child must forget: the sleeps that had not ended when the child ended, the children
+ * and items that it has stopped, and the signals that each replay sends again.
+ */
 const unfinished = (journal: Journal): Array<string> => {
   const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
   const stopped = [...journal.all("owned").keys()].filter((name) => !journal.has("signal", name))
@@ -59,7 +62,10 @@ const unfinished = (journal: Journal): Array<string> => {
   ]
 }
 
-/** Changes nothing if it returns a question. `answer` has the labels of the steps that the operator has named. */
+/**
+ * Prepares the journal. If it can't tell which steps must run again, it changes nothing, and returns a question for an
+ * operator. `answer` has the labels of the steps that the operator has named.
+ */
 export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefined): Question | undefined => {
   const {
     at,
@@ -75,7 +81,9 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   const hasEffect = (label: string) => isWork(label) && !isTimer(partsOf(label)[1]) && !label.includes(prefixes.race)
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
   const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
-  // These may have undone any step: a finalizer that belongs to none, a person, and the stop of a step's child.
+  // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
+  // to no step, a person who has undone by hand what no compensation did, and the stop of a child that a step had
+  // started.
   const doubts = [
     ...[...undoing].flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : [])),
     ...notUndone(journal),
@@ -103,7 +111,8 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   journal.remove("undo", "", "now")
   journal.put("repair", "", { at, value: { forget: [], choices: {} } }, "now")
-  // This puts the new events before the last change.
+  // `unsaved` is called for its side effect: it turns the new events into entries. So they are stored before the
+  // removal of `reopened`, which must be the last change.
   journal.unsaved(at)
   journal.remove("reopened", "", "now")
   return undefined

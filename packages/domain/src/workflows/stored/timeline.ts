@@ -22,7 +22,10 @@ export interface Event {
   /** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
   readonly kind: "step" | "sleep" | "signal" | "child" | "race" | "data" | "interrupt"
   readonly name: string
-  /** `none`: it has no result, and nothing waits for one. Such is a sleep, or a child that is not awaited. */
+  /**
+   * `none`: it has no result, and nothing waits for one. Examples are a sleep that is over, and a child that is not
+   * awaited.
+   */
   readonly outcome: Ending | "waiting" | "none"
   readonly startMillis: number
   /** Only a sleep may end in the future. */
@@ -106,7 +109,10 @@ const ofStep = (key: string, what: Omit<Event, "kind" | "name">): Event | undefi
   return { kind: "step", name, attempt: Number(attempt), ...what }
 }
 
-/** `journal` is in the order of its commits. `waitsFor` has the labels of what it has waited for since `sinceMillis`. */
+/**
+ * Returns the time line of an execution. `journal` must be in the order of its commits. `waitsFor` has the labels of
+ * what the execution has been waiting for since `sinceMillis`.
+ */
 export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sinceMillis: number): Array<Event> => {
   const signals = new Map(journal.flatMap(([[, , kind, name], entry]) => (kind === "signal" ? [[name, entry]] : [])))
   const left = new Set(waitsFor)
