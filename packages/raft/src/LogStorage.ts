@@ -16,8 +16,9 @@
  *   silently. Acknowledged entries that cannot be read are reported in `restored.corrupted` and never dropped, because
  *   that could lose a committed entry (Alagappan et al., FAST 2018). They are reported again at each opening until they
  *   are stored again.
- * - **A failed write is final** (fsyncgate): all later calls fail with `Ended`. The process must stop; the next one
- *   reads what is really on the disk. `Refused`, `TooLarge` and `ChunksMismatch` are not failures, because nothing was
+ * - **A failed write is final**: all later calls fail with `Ended`. After a failed sync, the operating system may have
+ *   dropped the data, and a second sync could report success all the same. The process must stop; the next one reads
+ *   what is really on the disk. `Refused`, `TooLarge` and `ChunksMismatch` are not failures, because nothing was
  *   written.
  * - **Compaction is cheap**: after reopening, `restored` no longer contains the dropped prefix. The space is freed in
  *   small steps by later writes, so that no write waits for it.
@@ -224,9 +225,10 @@ export interface LogStorage {
   readonly limits: StorageLimits
 
   /**
-   * Durable writes, in order. Each work is atomic: hard state, then `truncateFrom`, then `entries`, then `compactTo`
-   * (at most the index of the installed or adopted snapshot). Entries continue the log after its last index, or replace
-   * corrupted ones. If one work of a call is refused, the whole call is. Cost: one sync for all waiting calls.
+   * Writes durably, in order. Each `PersistWork` is atomic. It stores the hard state (term and vote), then applies
+   * `truncateFrom`, then `entries`, then `compactTo`, which is at most the index of the current snapshot. Entries
+   * continue the log after its last index, or replace corrupted ones. If one work of a call is refused, the whole call
+   * is. Cost: one sync for all waiting calls.
    */
   readonly persist: (works: ReadonlyArray<PersistWork>, done: Done<void>) => void
 

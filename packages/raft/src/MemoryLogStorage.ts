@@ -3,8 +3,8 @@
  * durability.
  *
  * A `MemoryDisk` holds the data, also after its node has crashed. Tests can make it hang, fill it and corrupt it. It
- * stores entries as objects, so corruption is a mark, not a flipped bit. A crash keeps the oldest writes in progress, each
- * of them complete, as every log storage must ensure.
+ * stores entries as objects, so a corrupted entry is only marked as such. Of the writes that are in progress at a
+ * crash, the oldest may survive, and the others are lost. No write survives in part, as every log storage must ensure.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -73,7 +73,10 @@ export class MemoryDisk {
     return this.jobs.reduce((sum, job) => sum + job.bytes, 0)
   }
 
-  /** Makes the oldest `count` calls durable and answers them, in order. Calls added by the responses wait. */
+  /**
+   * Makes the oldest `count` calls durable and answers them, in order. If their callbacks make new calls, these wait
+   * for the next `sync`.
+   */
   sync(count = this.jobs.length): void {
     for (let done = 0; done < count && this.jobs.length > 0; done++) this.run(this.jobs.shift()!)
   }
@@ -166,7 +169,7 @@ export class MemoryDisk {
     let failure: FailureReason | undefined = this.nextFailure
     this.nextFailure = undefined
     const isFull = (): boolean => this.bytesUsed + job.bytes > this.maxBytes
-    // What was truncated or compacted is only subtracted when the disk seems to be full.
+    // `bytesUsed` only grows, also when entries are truncated or compacted. So count anew before calling the disk full.
     if (job.bytes > 0 && isFull()) this.bytesUsed = Images.storedBytes(this.currentImage)
     if (failure === undefined && job.bytes > 0 && isFull()) {
       failure = new LogStorage.IoFailed({ kind: "full", detail: `${this.maxBytes} bytes are used up` })
@@ -201,7 +204,8 @@ class Handle implements LogStorage.LogStorage {
 
   persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
     const refusal = workRefusal(works, this.limits)
-    // A crash may happen between two works of a call, so each waits separately. The first one checks them all.
+    // A crash may happen between two works of a call, so each work is a job of its own. The first job checks all works,
+    // because either all of them are refused or none.
     let refused = refusal
     if (refused !== undefined || works.length === 0) return this.submit("persist", 0, () => refusal, done)
     for (const [position, work] of works.entries()) {

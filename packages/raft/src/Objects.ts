@@ -34,7 +34,11 @@ const numberCommand = { payload: Schema.Number, success: Schema.Number }
 /** The usual order of numbers, and of strings by their UTF-16 code units. */
 const ascending = <A>(a: A, b: A): -1 | 0 | 1 => (a < b ? -1 : a > b ? 1 : 0)
 
-/** An order is code, which no declaration shows. For numbers and strings, its direction does show. */
+/**
+ * Returns `"descending"` if `order` sorts numbers or strings from high to low. Nodes compare the declarations of their
+ * objects, to notice different code. An order is a function, which can't be compared. But its direction can be found by
+ * trying two samples, and goes into the declaration as a setting.
+ */
 const directionOf = <A>(item: Codec<A>, order: Order.Order<A>): string | undefined => {
   const samples: ReadonlyArray<unknown> = { Number: [1, 2], String: ["a", "b"] }[item.ast._tag as string] ?? []
   const [low, high] = samples.filter(Schema.is(withoutChecks(item)))
@@ -59,13 +63,14 @@ const mapOf = <K, V>(key: Codec<K>, value: Codec<V>): SnapshotCodec<PersistentMa
 
 const arrayOf = <A>(item: Codec<A>): SnapshotCodec<ReadonlyArray<A>> =>
   inChunks<ReadonlyArray<A>, A>(item, (before, items) => {
-    // Copying a long array for each chunk would take seconds.
+    // Copying a long array for each chunk would take seconds. So the array is extended in place while it is being
+    // restored.
     const all = isIncomplete(before) ? before : [...before]
     for (const item of items) all.push(item)
     return all
   })
 
-/** A state is frozen as soon as it is complete. */
+/** Whether an array is still being restored from a snapshot. A complete state is always frozen. */
 const isIncomplete = <A>(array: ReadonlyArray<A>): array is Array<A> => !Object.isFrozen(array)
 
 /** A map, in the order in which its keys were added. */

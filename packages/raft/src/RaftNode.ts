@@ -61,7 +61,10 @@ export interface Options extends Pick<
   RaftOptions,
   "id" | "announceCommits" | "founding" | "limits" | "leaseDriftBound" | "supports"
 > {
-  /** Name of the cluster, the same on all nodes. Default "weft". A random identity tells namesakes apart. */
+  /**
+   * Name of the cluster, the same on all nodes. Default "weft". Each cluster also gets a random identity, so two
+   * clusters with the same name don't mix.
+   */
   readonly cluster?: string
   readonly machine: StateMachine
   /** Where the node keeps its log: `SqliteLogStorage.layer` or `MemoryLogStorage.layer`. */
@@ -69,19 +72,23 @@ export interface Options extends Pick<
   /** How the nodes reach each other: `TcpTransport`, or a `LocalNetwork` for nodes of one process. */
   readonly transport: Transport
   /**
-   * Starts a new cluster: the names of its first voters with their addresses, the same on all of them. If the node has a
-   * log, that contains the members. Then these addresses only help to find members that have moved. A node with an empty
-   * log starts no cluster if it finds one at these addresses: it copies the log of that one. A new cluster begins when
-   * all of these nodes have met: see `founding`.
+   * Starts a new cluster: the names of its first voters with their addresses, the same on all of them. The cluster
+   * begins when all of these nodes have met: see `founding`.
+   *
+   * A node that has a log takes the members from that log. It uses these addresses only to find members that have
+   * moved. If a node with an empty log finds a running cluster at these addresses, it starts no new one, but copies
+   * that cluster's log.
    */
   readonly members?: Readonly<Record<NodeId, string>>
   /**
    * Joins a running cluster: addresses of some of its nodes; one is enough. The node first copies the log, then becomes
-   * a voter. If it is a member already, it finds the members that have moved there, and announces its own address. A name
-   * stands for all its addresses, and is resolved again for each attempt.
+   * a voter. A node that is a member already uses these addresses to find members that have moved, and announces its
+   * own address. A host name stands for all its IP addresses, and is resolved again for each attempt.
    */
   readonly join?: ReadonlyArray<string>
-  /** A node that joins never votes. It has the state and can propose commands. Default false. */
+  /**
+   * If set, a node that joins never becomes a voter. It still has the state, and can propose commands. Default false.
+   */
   readonly observer?: boolean
   /** The voter that this node replaces when it joins. */
   readonly replaces?: NodeId
@@ -90,8 +97,9 @@ export interface Options extends Pick<
   /** How long a request waits for a leader, in milliseconds. Default 10,000. */
   readonly leaderWaitMillis?: number
   /**
-   * How long a node with an empty log and only itself in `members` waits before it starts a new cluster, in milliseconds.
-   * It may have lost its disk; the nodes that joined it call each second. Only on TCP. Default 1,500.
+   * How long a node with an empty log and only itself in `members` waits before it starts a new cluster, in
+   * milliseconds. Such a node may have had a cluster, and lost its disk. The other nodes of that cluster try to reach
+   * it each second, so it hears of them during this wait. Only on TCP. Default 1,500.
    */
   readonly founderWaitMillis?: number
   /**
@@ -100,11 +108,15 @@ export interface Options extends Pick<
    */
   readonly stepped?: boolean
   /**
-   * How long an orderly stop may take for a snapshot, in milliseconds. Replicated objects make one, and so does a state
-   * machine with `wantsSnapshot`. Without it, the next start applies the log again, as after a crash. Default 10,000.
+   * How long an orderly stop may take to save a snapshot, in milliseconds. A node saves one at its stop if it has
+   * replicated objects, or a state machine with `wantsSnapshot`. If the time is not enough, the next start applies the
+   * log again, as after a crash. Default 10,000.
    */
   readonly stopSnapshotMillis?: number
-  /** Learns the time of day of the leader. A follower that does not read then asks the leader every 5 seconds. */
+  /**
+   * Is told the leader's time of day. That comes with the leader's answers to reads, so a follower that makes no reads
+   * asks the leader every 5 seconds.
+   */
   readonly leaderClock?: ClockObserver
 }
 
@@ -176,13 +188,14 @@ export interface RaftNode {
 
 const defaultTickMillis = 50
 
-/** Besides its data, a message has some fields. */
+/** Room for the other fields of a message, besides its data, in bytes. */
 const maxFieldBytes = 64 * 1024
 
 /** Length of the longest message: a forwarded command, entries, or a chunk of a snapshot. */
 const maxMessageBytes = (limits: Partial<Limits>): number => {
   const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotChunkBytes } = { ...defaultLimits, ...limits }
-  // A response to a corrupted node has at least two entries.
+  // A response that repairs another node's corrupted log may have two entries of full size, whatever `maxAppendBytes`
+  // is.
   return Math.max(maxCommandBytes, maxAppendBytes, 2 * maxEntryBytes, snapshotChunkBytes) + maxFieldBytes
 }
 
@@ -221,7 +234,8 @@ const raftOptions = (
   id,
   announceCommits,
   dropsOldEntries: machine.wantsSnapshot !== undefined,
-  // Not from `Random`: two clusters whose programs have the same seed must differ, too.
+  // This does not use Effect's `Random`, because two clusters must get different identities even if their programs have
+  // the same seed.
   newIdentity: randomInt(1, maxIdentity),
   ...runOptions,
   limits: spreadSnapshots(limits, runOptions.seed),
@@ -262,7 +276,8 @@ interface Running {
 const openResources = Effect.fnUntraced(function* (options: Options, cluster: string, running: Running) {
   const { id, limits = {}, tickMillis = defaultTickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
-  // The connections are closed by then, so the other nodes do not count on this one meanwhile.
+  // Finalizers run in reverse order. So the last snapshot is saved after the connections have closed, and the other
+  // nodes don't count on this one while it does that.
   yield* Effect.addFinalizer(() => running.beforeClose ?? Effect.void)
   yield* checkHasCluster(options, storage)
   const isOnlyFounder = isFounder(id, options.members) && Object.keys(options.members).length === 1
@@ -308,17 +323,19 @@ const becomeMember = (
     return inRealTime(join(driver, connections, replaces === undefined ? request : { ...request, replaces }, finder))
   }
   const isInPlace = addresses[id] === address
-  // A founder without data joins only a cluster that expects it: its disk was lost, or the cluster was recovered.
+  // A founder without data does not simply ask to join, because its cluster may be new. It waits until it finds a
+  // running cluster that expects it. That happens if its disk was lost, or if the cluster was recovered.
   if (seeds === undefined && lineage === undefined && (isInPlace || recoverTo > 0))
     return Effect.andThen(Deferred.await(finder.expected), () => ask(false))
   const isPromotionDue = isFounder(id, members) && learners.includes(id)
   if (seeds === undefined && isInPlace && !isPromotionDue) return Effect.void
-  // Until a joining node has the entry that made it a member, `recoverTo` is set.
+  // A node that is not in its own configuration was removed, and must not join again. The exception is a node that is
+  // still joining, and lacks the entry that made it a member. That one has `recoverTo` set.
   if (recoverTo === 0 && !membersOf(configuration.configuration).includes(id)) return Effect.void
   return ask(recoverTo === 0 && lineage !== undefined && configuration.index <= commit)
 }
 
-/** The events that a new reader has missed. */
+/** The events with which each reader of `events` begins: the current role and configuration. */
 const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
   const { configuration, id, leader, role, term } = raft
   const removed = !membersOf(configuration.configuration).includes(id)
@@ -328,7 +345,10 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
   ]
 }
 
-/** Lets the node take part in the protocol, unless what the others say about themselves forbids it. */
+/**
+ * Asks the other nodes who they are, and then lets this node take part in the protocol. Fails if their answers show
+ * that it must not, for example because they belong to another cluster.
+ */
 const meetOthers = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
@@ -439,13 +459,15 @@ const open = Effect.fnUntraced(function* (
 
 /**
  * Starts a node, which stops at the end of the scope. Fails if the options are wrong, its log cannot be opened, or the log
- * belongs to another cluster than the nodes that the options name. Waits up to 2 s for those that are silent. On TCP, an
- * only founder with an empty log waits `founderWaitMillis`, in case it has lost its disk and its cluster calls.
+ * belongs to another cluster than the nodes that the options name. It waits up to 2 s for named nodes that don't
+ * answer. On TCP, a node with an empty log that is the only one in `members` also waits `founderWaitMillis`, in case it
+ * has lost its disk and the other nodes of its cluster call.
  */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
   Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
-    // A node that fails stops by itself. A second call waits for that, so that its caller can open the log again.
+    // A node that fails closes its scope by itself. `cached` makes a later call of `stop` wait until that has finished,
+    // so that its caller can open the log again.
     const stop = Effect.uninterruptible(yield* Effect.cached(Scope.close(scope, Exit.void)))
     const stepper = new Stepper()
     const node = yield* open(options, { closeScope: stop, stepper }).pipe(
@@ -453,6 +475,8 @@ export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogS
       Effect.onError(() => stop)
     )
     yield* Effect.forkIn(Effect.forever(Effect.delay(Effect.ignore(node.scrub), "1 day")), scope)
+    // With the option `stepped`, the node works only in `step` from now on. While it starts and stops, it works by
+    // itself.
     stepper.hold()
     yield* Scope.addFinalizer(
       scope,

@@ -24,9 +24,15 @@ import { inRealTime } from "./node/NodeRequests.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
 import type * as RaftNode from "./RaftNode.ts"
 
-/** The options with which the node is started. `machine` must be a new one, and is of no use afterwards. */
+/**
+ * The options with which the node is started. `machine` must be a fresh state machine. The recovery applies the log to
+ * it, so don't use it for a node afterwards.
+ */
 export interface Options extends RaftNode.Options {
-  /** Returns a command that the recovered state contains last. It is called when `machine` has applied the whole log. */
+  /**
+   * Returns one more command, which is applied after the whole log, and so becomes part of the recovered state. It is
+   * called when `machine` has applied the log.
+   */
   readonly lastCommand?: () => Uint8Array
   /** Makes all checks and returns the report, but changes nothing. Default false. */
   readonly dryRun?: boolean | undefined
@@ -36,7 +42,10 @@ export interface Options extends RaftNode.Options {
 
 export interface Report {
   readonly id: NodeId
-  /** The last entry that was kept. Of several survivors, take the one with the highest term, and then index. */
+  /**
+   * The last entry that was kept. If several nodes have survived, recover from the one with the highest `lastTerm`, and
+   * among these from the one with the highest `lastIndex`.
+   */
   readonly lastTerm: number
   readonly lastIndex: number
   /** The other members before the recovery. */
@@ -84,7 +93,10 @@ const checkOthers = Effect.fnUntraced(function* (options: Options, raft: Raft, l
   return address
 }, inRealTime)
 
-/** Applies the snapshot and the log up to its first gap. Entries may be committed although this node never heard so. */
+/**
+ * Applies the snapshot, and the log up to its first gap. That includes the entries beyond the node's commit index,
+ * because they may have been committed without this node hearing of it.
+ */
 const applyLog = Effect.fnUntraced(function* (options: Options, raft: Raft, storage: LogStorage) {
   const { id, limits = {}, machine, supports = 0 } = options
   const replica = new Replica(machine, { supports, limits })

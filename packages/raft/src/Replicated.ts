@@ -15,8 +15,8 @@
  * ```
  *
  * A command is a synchronous function that every node runs at the same position of the log. It must depend on its
- * arguments only: the draft has the time and random numbers. If it fails or throws, its caller gets the error, and the
- * state stays as it was.
+ * arguments only. For the time and for random numbers, it uses its first argument, the `Draft`. If it fails or throws,
+ * its caller gets the error, and the state stays as it was.
  *
  * States are immutable, so a failed command costs nothing, and a state that you have read never changes. The price is a
  * copy of what a command changes. For large states use `HashMap`, or the structures of `Objects.ts`.
@@ -163,8 +163,9 @@ export interface Replicated<Objects extends Definitions> {
    */
   readonly bestEffort: { readonly [Name in keyof Objects]: BestEffort<Objects[Name]> }
   /**
-   * **Deletes the data of an object** on all nodes: it returns to its initial state. The next release may then leave the
-   * object out, unless it gets another command. Each node makes a snapshot.
+   * **Deletes the data of an object** on all nodes: it returns to its initial state. The next release of your
+   * application may then leave the object out, provided that the object has got no further command. Each node makes a
+   * snapshot.
    *
    * - Errors: `RaftError`. After `OutcomeUnknown`, the object may have been dropped.
    * - Conflicts: none.
@@ -181,9 +182,9 @@ export interface Replicated<Objects extends Definitions> {
  *   for example because its objects do not fit those in its log, or because the log gives another state than before a
  *   crash (`acceptRecomputedState`).
  * - Conflicts: none.
- * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. With another release
- *   than at the last start, it waits up to 2 s for the cluster to record that. The stop takes up to `stopSnapshotMillis`
- *   for its snapshot.
+ * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. If the objects have
+ *   changed since the node's last start, it waits up to 2 s until the cluster has recorded the new ones. The stop takes
+ *   up to `stopSnapshotMillis` for its snapshot.
  *
  * @example
  * ```ts run

@@ -49,10 +49,13 @@ export interface ReplicatedThread<Objects extends Definitions>
   readonly stopped: Effect.Effect<void, RaftError>
 }
 
-/** How long a thread may take to stop its node, in milliseconds. Then it is ended by force, even within `stopSnapshotMillis`. */
+/**
+ * How long a thread may take to stop its node, in milliseconds. Then it is ended by force, even if it is still saving
+ * its snapshot and `stopSnapshotMillis` is longer.
+ */
 const stopMillis = 30_000
 
-/** What errors call each request. */
+/** For each kind of request, the `operation` that its errors name. */
 const operations: Readonly<globalThis.Record<Request["_tag"], RaftError["operation"]>> = {
   Start: "start",
   Send: "propose",
@@ -98,7 +101,10 @@ class Thread {
     return new RaftError({ node: this.id, operation, reason: new Stopped({ detail }) })
   }
 
-  /** `use` runs for each result in the order of arrival, even if the caller was interrupted. */
+  /**
+   * Sends a request to the thread, and returns what `use` makes of the result. `use` runs as soon as the result
+   * arrives, even if the caller was interrupted. `read` relies on that, because the thread sends each state only once.
+   */
   ask<R extends Request, A>(request: R, use: (result: Results[R["_tag"]]) => A): Effect.Effect<A, RaftError> {
     const operation = operations[request._tag]
     const unanswered = () =>
@@ -112,7 +118,7 @@ class Thread {
         this.open.delete(number)
         if (message === undefined || "failure" in message) return resume(Effect.fail(unanswered()))
         if ("error" in message) return resume(Effect.fail(Schema.decodeSync(RaftError)(message.error)))
-        // `answerOf` returns the result that belongs to the request.
+        // The cast is right, because `answerOf` returns the result that belongs to the request.
         resume(Effect.runSyncExit(Effect.sync(() => use(message.result as Results[R["_tag"]]))))
       })
       this.worker.postMessage({ number, request } satisfies ToThread)
@@ -156,6 +162,7 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   const read: ObjectsNode["read"] = (object, consistency) => {
     const copy = copies[object]!
     const asked = thread.ask({ _tag: "Read", object, consistency }, (chunks) => {
+      // No chunks mean that the state has not changed since the last read.
       if (chunks === undefined) return copy.state
       const restore = copy.restore()
       for (const chunk of chunks) restore.add(chunk)
@@ -201,12 +208,16 @@ const answerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<R
     const instance = machine.instances.get(object)!
     const { state } = instance
     if (sentStates.has(object) && Object.is(sentStates.get(object), state)) return undefined
-    // A message would carry the whole buffer of a chunk, and the encoder may use that again.
+    // Each chunk is copied. It may be a view into a larger buffer, which `postMessage` would send whole, and which the
+    // encoder may use again for the next chunk.
     const chunks = Array.from(instance.snapshot(), (chunk) => new Uint8Array(chunk))
     sentStates.set(object, state)
     return chunks
   }
-  /** The effect waits for the request. Its function makes the result, in the same step in which that is sent. */
+  /**
+   * Handles a request. The effect waits until the request can be answered, and returns a function that makes the
+   * result. The caller calls that function right before it sends the result, so the result can't be outdated by then.
+   */
   return (request: Request): Effect.Effect<() => Results[Request["_tag"]], RaftError> => {
     switch (request._tag) {
       case "Start":

@@ -6,8 +6,8 @@
  *
  * `node:sqlite` is synchronous. `openWorker`, which `layer` uses, runs it in its own thread. The event loop never waits
  * for the disk, so heartbeats continue and the node notices a hung disk. `openInline` blocks the event loop until each
- * sync is done (0.1 to 1 ms here, unbounded on a bad disk), so a hung disk cannot be detected. Use it for tools and
- * tests, or for drivers that flush their sockets first and call once per cycle.
+ * sync is done (typically 0.1 to 1 ms, unbounded on a bad disk), so a hung disk cannot be detected. Use it for tools
+ * and tests, or for a driver that sends its messages before it writes, and writes only once per cycle.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -57,8 +57,8 @@ export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage.
 }
 
 /**
- * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. Its thread goes on, and the file
- * stays locked until then, so no other process can use it too early.
+ * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. The log's thread then keeps
+ * running, and keeps the file locked until it has ended. So no other process can use the file too early.
  */
 const closeInTime = (
   storage: LogStorage.LogStorage,
@@ -100,6 +100,7 @@ class Handle implements LogStorage.LogStorage {
   }
 
   persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
+    // The driver has read the restored entries by now. Drop them, so that they don't stay in memory.
     if (this.restored.entries.length > 0) this.restored = { ...this.restored, entries: [] }
     const refusal = workRefusal(works, this.limits)
     this.submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
@@ -132,7 +133,8 @@ class Handle implements LogStorage.LogStorage {
   }
 
   /**
-   * Sends every call to the thread of the log, even one that is already refused, so that callbacks keep their order.
+   * Sends a call to the thread of the log. For a call that is already refused, it sends an empty write instead, and
+   * reports the refusal when that returns. So all callbacks run in the order of their calls.
    */
   private submit<A extends CommandResult | void>(
     operation: LogStorage.Operation,

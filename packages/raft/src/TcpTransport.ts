@@ -6,9 +6,9 @@
  * const node = yield* RaftNode.make({ transport, ... })
  * ```
  *
- * Each node opens two connections to every other one: for messages with data, and for the short ones, so that
- * heartbeats do not wait. Lost connections are opened again, and names that cannot be resolved are tried again.
- * Messages that a node sends at the same time share one write.
+ * Each node opens two connections to every other one: one for messages with data, and one for short messages, so that
+ * heartbeats do not wait behind data. Lost connections are opened again, and names that cannot be resolved are tried
+ * again. Messages that a node sends at the same time share one write.
  */
 import type { Server, Socket } from "node:net"
 import * as Effect from "effect/Effect"
@@ -63,8 +63,8 @@ export interface Options extends Secrets {
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
   readonly maxQueueBytes?: number
   /**
-   * Connections that other nodes may open to this one. As many more may be in their handshake, for 5 seconds. Beyond that,
-   * the oldest of these is closed. Default 1,024.
+   * Most connections that other nodes may open to this one. The same number again may be in their handshake, each for
+   * at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default 1,024.
    */
   readonly maxConnections?: number
 }
@@ -98,7 +98,7 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
 const describeListenError = ({ code, message }: NodeJS.ErrnoException): string =>
   code === "EADDRINUSE" ? "another process uses this port. Stop it, or choose another port" : message
 
-/** Warns of refused connections, but not of each. */
+/** Returns a function that warns of a refused connection, but at most once in `warningIntervalMillis`. */
 const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void) => {
   let quietUntil = 0
   let count = 0
@@ -112,7 +112,10 @@ const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void
   }
 }
 
-/** Longer than the limits of TLS and of `FrameSocket`, which can say more exactly what went wrong. */
+/**
+ * How long a new connection may take to authenticate, in milliseconds. This is longer than the timeouts of TLS and of
+ * `FrameSocket`, so that these fire first: their errors say more exactly what went wrong.
+ */
 const handshakeMillis = 5000
 
 const refusedConnections = Metric.counter("weft_raft_refused_connections_total", {
@@ -120,7 +123,10 @@ const refusedConnections = Metric.counter("weft_raft_refused_connections_total",
   incremental: true
 })
 
-/** Unauthenticated connections count by themselves, so they can't keep other nodes out. */
+/**
+ * Limits the accepted connections. Those that have not authenticated yet have a separate limit, so they can't use up
+ * the places of other nodes.
+ */
 const connectionLimits = (maxConnections: number, reportRefusal: (why: string) => void) => {
   const unauthenticated = new Unauthenticated({
     maxConnections,
@@ -199,7 +205,8 @@ export const make = Effect.fnUntraced(function* (
     catch: (error) =>
       new CannotListen({ address: options.listen, detail: `the certificates are wrong: ${String(error)}` })
   })
-  // Until the node has started, the key of the password is not known. A handshake would fail as with a wrong password.
+  // Connections are closed at once until the node has started. The key that is derived from the password is not known
+  // before that, so a handshake would fail as if the password were wrong.
   server.on("connection", (socket: Socket) => (acceptor === undefined ? socket.destroy() : unauthenticated.add(socket)))
   server.on("tlsClientError", (error: NodeJS.ErrnoException, socket: Socket) => {
     // After `handshakeTimeout`, Node leaves the connection open.

@@ -36,18 +36,24 @@ export interface Limits {
 
   /** Longest entry in bytes. Longer commands are split into `part` entries. Default 128 KiB. */
   readonly maxEntryBytes: number
-  /** Bytes of entries in one write. More are split, except together with a new term. Default 4 MiB. */
+  /**
+   * Bytes of entries in one write to the disk. More entries are split into several writes, except if the write also
+   * stores a new term. Default 4 MiB.
+   */
   readonly maxWriteBytes: number
   /** Longest command in bytes. Longer ones are refused with `TooLarge`. Default 64 MiB. */
   readonly maxCommandBytes: number
   /**
-   * Bytes of uncommitted entries at a leader, and of forwarded commands without a reply at a follower, then `Busy`. A
-   * single larger command is accepted. Default 64 MiB.
+   * Bytes of uncommitted entries at a leader, and of forwarded commands without a reply at a follower. Beyond that,
+   * proposals are refused with `Busy`. A single larger command is accepted. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number
-  /** Uncommitted entries at a leader, then `Busy`. Default 262,144. */
+  /** Uncommitted entries at a leader. Beyond that, proposals are refused with `Busy`. Default 262,144. */
   readonly maxUncommittedEntries: number
-  /** Requests of this node that wait for their commit, forwarded ones included, then `Busy`. Default 262,144. */
+  /**
+   * Requests of this node that wait for their commit, forwarded ones included. More are refused with `Busy`. Default
+   * 262,144.
+   */
   readonly maxRequests: number
   /** Waiting reads. More are refused. Default 65,536. */
   readonly maxReads: number
@@ -58,8 +64,10 @@ export interface Limits {
   readonly maxApplyBytes: number
 
   /**
-   * Entries applied since the last snapshot after which a new one is made. Default 100,000. For this limit and the
-   * next, the log must also have a quarter of the state's size, or four times `snapshotBytes`.
+   * Entries applied since the last snapshot after which a new one is made. Default 100,000.
+   *
+   * Snapshots of a large state are expensive. So after this limit or `snapshotBytes` is reached, the node still waits
+   * until the log has a quarter of the state's size, or four times `snapshotBytes` if that is less.
    */
   readonly snapshotEntries: number
   /** Bytes of entries applied since the last snapshot after which a new one is made. Default 64 MiB. */
@@ -73,15 +81,20 @@ export interface Limits {
 
   /** Members: voters of both sets and learners. More are refused with `BadConfiguration`. Default 64. */
   readonly maxMembers: number
-  /** Entries that a new voter may be missing, otherwise `NotCaughtUp`. Default 1,000. */
+  /**
+   * Entries that a new voter may still lack. If it lacks more, the change is refused with `NotCaughtUp`. Default 1,000.
+   */
   readonly maxCatchUpEntries: number
 
   /**
-   * Client sessions. One more ends the least recently used session. Replicas decide by this limit and the next two, so
-   * they must be the same on all nodes. Default 10,000.
+   * Client sessions. One more ends the least recently used session. This limit and the next two affect how commands are
+   * applied, so they must be the same on all nodes. Default 10,000.
    */
   readonly maxSessions: number
-  /** Stored results per session that the client has not confirmed, then `TooManyOutstanding`. Default 1,024. */
+  /**
+   * Stored results per session that the client has not confirmed. Further commands get `TooManyOutstanding`. Default
+   * 1,024.
+   */
   readonly maxSessionResults: number
   /**
    * Bytes of the stored results of all sessions. More end the least recently used sessions. If one session alone needs
@@ -147,9 +160,9 @@ export interface RaftOptions {
    */
   readonly bootstrap?: Configuration
   /**
-   * How many of the first members must meet to found a new cluster. With `majority`, nodes that have lost their disks
-   * begin anew, without data, if they reach no node that has it. One node with `majority` is enough for that. It has no
-   * effect once the cluster is founded. Default `all`.
+   * How many of the first members must meet to found a new cluster. `majority` has a risk: if a majority has lost its
+   * disks and reaches no node with data, it founds a new, empty cluster. That can happen as soon as one of these nodes
+   * has the option. It has no effect on a node that has the cluster's data. Default `all`.
    */
   readonly founding?: "all" | "majority"
   readonly limits?: Partial<Limits>

@@ -83,8 +83,8 @@ export interface Lineage {
   /** The members when the cluster was founded, and before each recovery from a lost majority. */
   readonly founders: ReadonlyArray<NodeId>
   /**
-   * The founders that have never had the log of this cluster. An empty disk is new on these, and lost on all others.
-   * Missing until the identity is committed.
+   * The founders that have never had the log of this cluster. If one of these has an empty disk, it is simply new. Any
+   * other member with an empty disk has lost its data. Missing until the identity is committed.
    */
   readonly absent?: ReadonlyArray<NodeId>
   /** The identities that this cluster had before recoveries, oldest first. Missing if there was none. */
@@ -154,8 +154,9 @@ export interface Restored {
    */
   readonly corrupted: ReadonlyArray<CorruptedRange>
   /**
-   * Index and term of the last entry, which the storage keeps in a second place. Needed if the last entry is corrupted.
-   * Without it, the node grants no vote until a leader's entries have passed the corruption.
+   * Index and term of the last entry, which the storage keeps in a second place. A node needs them to vote if its last
+   * entry is corrupted. If they are missing, too, it grants no vote until a leader has sent it entries beyond the
+   * corrupted ones.
    */
   readonly tail: { readonly index: Index; readonly term: Term } | undefined
 }

@@ -93,7 +93,10 @@ export type Input =
   | { readonly _tag: "Receive"; readonly message: Message }
   /** Starts a campaign with pre-vote (for operators and tests). With leases, ignored while a leader is heard. */
   | { readonly _tag: "Campaign" }
-  /** The cluster of this node exists already. If the node has no data, it casts no vote until a leader has sent it. */
+  /**
+   * Tells a node that its cluster exists already. If the node has no data, it then casts no vote until a leader has
+   * sent it the log.
+   */
   | { readonly _tag: "Abstain" }
   /** Everything up to and including `PersistWork` number `write` is durable. */
   | { readonly _tag: "Persisted"; readonly write: number }
@@ -109,7 +112,10 @@ export type Input =
   | { readonly _tag: "Compact" }
   /** A running node found unreadable entries (by scrubbing, or in a failed read). */
   | { readonly _tag: "CorruptionFound"; readonly from: Index; readonly to: Index }
-  /** A write or sync failed. Final: the node answers no more messages. A second sync would prove nothing (fsyncgate). */
+  /**
+   * A write or sync failed. This is final: the node answers no more messages. A second sync could succeed although the
+   * operating system has dropped the data.
+   */
   | { readonly _tag: "DiskFailed"; readonly reason: string }
   /** The transport lost its connection to a peer. Messages in flight may be lost. Only a hint. */
   | { readonly _tag: "Unreachable"; readonly peer: NodeId }

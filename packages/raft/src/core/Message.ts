@@ -62,11 +62,14 @@ export interface AppendReply extends Envelope {
   readonly _tag: "AppendReply"
   readonly ok: boolean
   /**
-   * ok: the log is durable and equal to the leader's up to this index. Refused: the `prevIndex` of the refused append,
-   * or with `corrupted` the last index that is durable and confirmed.
+   * If `ok`: the log is durable and equal to the leader's up to this index. If refused: the `prevIndex` of the refused
+   * append. If `corrupted`: the last index that is durable, and known to match the leader's log.
    */
   readonly index: Index
-  /** Refused: the receiver's last index (at most `index`) whose term is at most that of the append, and its term. */
+  /**
+   * Only if refused: where the leader should try next. That is the last index of the follower's log, up to `index`,
+   * whose term is not above the `prevTerm` of the append. `hintTerm` is the term of that entry.
+   */
   readonly hintIndex: Index
   readonly hintTerm: Term
   /** The disk has lost entries after `index`, perhaps acknowledged ones. The leader continues after `hintIndex`. */
@@ -96,7 +99,8 @@ export interface Heartbeat extends Envelope {
   /** Never above the last index that the receiver is known to have. */
   readonly commit: Index
   /**
-   * Last index that the receiver acknowledged to this leader, and its term (0: unknown). If missing, its disk was lost.
+   * The last index that the receiver has acknowledged to this leader, and its term (0: unknown). If the receiver does
+   * not have that entry, its disk was lost or replaced by an old copy.
    */
   readonly match: Index
   readonly matchTerm: Term

@@ -30,8 +30,10 @@ import type {
 
 /**
  * One atomic write: hard state, then truncation, then append, then dropping the prefix. After a crash either all of it
- * is there or nothing. Works are identified by a number, because an (index, term) pair is ambiguous: it can belong to
- * two different votes, or to entries that were truncated and written again.
+ * is there or nothing.
+ *
+ * Each write is identified by a number. The index and term of the last entry would not do: two writes can have the same
+ * pair, for example if they store different votes, or if entries were truncated and written again.
  */
 export interface PersistWork {
   /** Number of this write. The first is 1, and each next one is higher by 1. */
@@ -118,10 +120,16 @@ export type RaftEvent =
     }
   /** This leader has not heard from a majority for an election timeout and has stepped down. */
   | { readonly _tag: "QuorumLost"; readonly term: Term }
-  /** The disk has finished no write for `ticks`, more than `diskHangTicks`. `hung` false: it has after all. */
+  /**
+   * The disk has finished no write for `ticks`, more than `diskHangTicks`. With `hung: false`, the disk has answered
+   * again.
+   */
   | { readonly _tag: "DiskHung"; readonly hung: boolean; readonly ticks: number }
   | { readonly _tag: "DiskFailed"; readonly reason: string }
-  /** Entries are unreadable and are requested from other nodes. `from` above `to`: all found, not yet confirmed. */
+  /**
+   * Entries are unreadable and are requested from other nodes. If `from` is above `to`, they have all been found again,
+   * but are not confirmed as part of the log yet.
+   */
   | { readonly _tag: "CorruptionFound"; readonly from: Index; readonly to: Index }
   | { readonly _tag: "CorruptionRepaired" }
   /**

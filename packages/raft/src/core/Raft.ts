@@ -182,7 +182,10 @@ export class Raft {
   get configuration(): ConfigurationAt {
     return this.state.configurations.inForce
   }
-  /** The lineage of this node's cluster. Undefined until its identity is settled, and then never again. */
+  /**
+   * The identity and the founders of this node's cluster. `undefined` until the identity is committed, and always
+   * defined from then on.
+   */
   get lineage(): Lineage | undefined {
     return settledLineage(this.state)
   }
@@ -195,7 +198,10 @@ export class Raft {
     return hasLease(this.state)
   }
 
-  /** Clock when this node last heard from a leader or started. No votes for `electionTicks` after it (thesis 4.2.3). */
+  /**
+   * The time, in ticks, at which this node has last heard from a leader, or has started. The node grants no votes for
+   * `electionTicks` after that (thesis 4.2.3).
+   */
   get contactAt(): number {
     return this.state.contactAt
   }
@@ -261,7 +267,8 @@ const handleRare = (s: State, input: Input): void => {
     case "ChangeMembership":
       return changeMembership(s, input)
     case "Campaign":
-      // With leases, the node's own vote would break its promise to a leader that it has just heard (thesis 6.4.1).
+      // A node that has just heard from a leader has promised to vote for nobody for a while, and the leader's lease
+      // depends on that (thesis 6.4.1). A campaign includes a vote for itself, so it is ignored then.
       return s.role === "leader" || (s.leaseTicks > 0 && hasRecentLeader(s)) ? undefined : campaign(s)
     case "Abstain":
       return abstain(s)
@@ -319,7 +326,10 @@ const diskFailed = (s: State, reason: string): void => {
   s.events.push({ _tag: "DiskFailed", reason })
 }
 
-/** Messages to the peer may be lost. Find out up to where the logs agree before sending ahead again. */
+/**
+ * Messages to the peer may be lost. So the leader stops sending without waiting for replies, and first finds out again
+ * up to where the logs agree.
+ */
 const unreachable = (s: State, id: NodeId): void => {
   const peer = s.progress.get(id)
   if (peer === undefined || peer === s.self) return

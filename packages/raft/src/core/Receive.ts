@@ -92,11 +92,12 @@ const handleFromFollower = (s: State, message: HeartbeatReply | SnapshotReply): 
 }
 
 const handleElection = (s: State, message: PreVoteReply | Vote | VoteReply | TimeoutNow): void => {
+  // A granted pre-vote carries the term in which this node would campaign. The node must not adopt that term yet.
   if (message._tag === "PreVoteReply" && message.granted) return Election.receivePreVoteReply(s, message)
   if (message._tag === "Vote") {
-    // While it hears from a leader, a node ignores vote requests and does not even adopt their term (thesis 4.2.3). The
-    // same holds if it already has that term from a response to its own messages. With a hung disk it could not store a
-    // vote.
+    // While it hears from a leader, a node ignores vote requests and does not even adopt their term (thesis 4.2.3). It
+    // also ignores them if it has reached their term already, through a response to its own messages, and has not voted
+    // in it. A node with a hung disk ignores them, too, because it could not store its vote.
     const isOpen = message.term > s.term || (message.term === s.term && s.vote === undefined)
     if (isOpen && ((Election.hasRecentLeader(s) && !message.transfer) || s.diskHung)) return
     if (message.term < s.term) {
@@ -133,7 +134,10 @@ const handleFromLeader = (s: State, message: Append | Heartbeat | Commit | Snaps
   else receiveSnapshotChunk(s, message)
 }
 
-/** Tells a deposed leader the new term. Otherwise pre-vote could exclude a node with a higher term forever. */
+/**
+ * Tells a deposed leader the new term, by a heartbeat reply that confirms no round and no lease. Without this, a node
+ * with a higher term could be left out for ever: it ignores the leader's messages, and the others refuse its pre-votes.
+ */
 const informStaleLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotChunk): void => {
   sendOnceVoteDurable(s, {
     _tag: "HeartbeatReply",

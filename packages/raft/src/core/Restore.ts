@@ -108,7 +108,7 @@ const fillLog = (s: State, restored: Restored): void => {
   let start = snapshotIndex
   for (let at = entries.findLastIndex(({ index }) => index <= snapshotIndex); entries[at]?.index === start; at--)
     start--
-  // Delete from the disk what is not used here, above all if it is corrupted.
+  // If the disk still has entries up to `start`, readable or corrupted, the next write deletes them. They are not used.
   if (start > 0 && ((entries[0]?.index ?? Infinity) <= start || corrupted.some(({ from }) => from <= start))) {
     s.compactPending = start
   }

@@ -60,7 +60,10 @@ export interface WaitingForward {
   readonly atAppend: boolean
 }
 
-/** A read that waits at the leader for a heartbeat round. `remote`: it is a batch of reads from a follower. */
+/**
+ * A read that waits at the leader for a heartbeat round. If `remote` is set, it stands for a batch of reads from that
+ * follower.
+ */
 export interface LeaderRead {
   readonly requestId: number
   readonly remote: { readonly peer: NodeId; readonly batch: number; readonly runId: number } | undefined
@@ -88,9 +91,9 @@ export interface IncomingSnapshot {
 }
 
 /**
- * A range of entries that the disk has lost; see `Repair.ts`. Some may still be missing. The others were received
- * again, but are in memory only. If `firstMissing` is `lastMissing` + 1, none is missing, but the entries are not yet
- * confirmed to match those after them.
+ * A range of entries that the disk has lost, from `firstLost` to `lastLost`; see `Repair.ts`. Those from `firstMissing`
+ * to `lastMissing` are still missing. The others were received again, but are in memory only. If `firstMissing` is
+ * `lastMissing` + 1, none is missing, but the entries are not yet confirmed to match those after them.
  */
 export interface Hole {
   firstLost: Index
@@ -185,10 +188,16 @@ export class State {
   /** Clock when the last write became durable. */
   persistedAt = -Infinity
   readonly writes = new Fifo<WriteInFlight>()
-  /** Messages that may be sent only when the log, or else term and vote, are durable. */
+  /**
+   * Messages that may be sent only after a write. `heldForLog` wait until the log is durable, `heldForHardState` only
+   * until term and vote are.
+   */
   readonly heldForLog = new Fifo<HeldMessage>()
   readonly heldForHardState = new Fifo<HeldMessage>()
-  /** Messages of this cycle that wait for its write. */
+  /**
+   * The same two kinds of message, made in this cycle. They move to the lists above once the number of their write is
+   * known.
+   */
   readonly newForLog = new Outbox<Message>()
   readonly newForHardState = new Outbox<Message>()
   diskHung = false
@@ -220,7 +229,10 @@ export class State {
     | undefined = undefined
   /** Transfer requests that wait to learn the new leader after this node has stepped down. */
   unansweredTransfers: { readonly requestIds: ReadonlyArray<number>; readonly until: number } | undefined = undefined
-  /** A TimeoutNow was sent in this term, so another node may win an election without waiting for the lease. */
+  /**
+   * A `TimeoutNow` was sent in this term. Its receiver may win an election at any time, so the leader's lease no longer
+   * holds.
+   */
   isLeaseVoid = false
 
   // Compaction.ts, SnapshotSend.ts, SnapshotReceive.ts

@@ -96,7 +96,8 @@ function* portions(chunks: Iterable<Uint8Array>, size: number): Generator<Uint8A
       length += part.length
       parts.push(part)
       if (length < size) continue
-      // This copies the bytes, because a log in memory keeps them, and the state machine may use its own again.
+      // `Buffer.concat` copies the bytes, which is needed: a log in memory keeps the array, and the state machine may
+      // reuse its own buffer.
       yield Buffer.concat(parts)
       parts = []
       length = 0
@@ -180,7 +181,10 @@ export class Disk {
     })
   }
 
-  /** Restores `replica` from the snapshot that was just installed. `error`: of the state machine. */
+  /**
+   * Restores `replica` from the snapshot that was just installed. `done` gets the error of the state machine, if any. A
+   * failure of the disk goes to the listener instead.
+   */
   restore(meta: SnapshotMeta, replica: Replica, done: (error: Error | undefined) => void): void {
     const finish = (result: boolean | Error): void => {
       if (result === false) this.fail("the installed snapshot cannot be read back")

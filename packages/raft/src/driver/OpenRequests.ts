@@ -17,9 +17,9 @@ const KEPT_CAPACITY = 4096
 export class OpenRequests {
   private readonly timeoutTicks: number
   /**
-   * The requests from number `first` to `lastNumber`, in a ring. A `Map` would use more memory: one that gains and
-   * loses entries all the time makes new hash tables. After the first garbage collections, each old table keeps the
-   * next one and its requests in memory.
+   * The requests from number `first` to `lastNumber`, in a ring buffer. A `Map` would use more memory. V8 makes a new
+   * hash table again and again for a map that gains and loses entries all the time. Once such a table has reached the
+   * old generation of the heap, it keeps the next table and its requests alive until a full garbage collection.
    */
   private ring = new Array<OpenRequest | undefined>(FIRST_CAPACITY).fill(undefined)
   private first = 1
@@ -97,7 +97,10 @@ export class OpenRequests {
     return inputs.filter((input) => !("requestId" in input) || this.has(input.requestId))
   }
 
-  /** The deadlines of new requests begin now. Those of one tick are kept together. */
+  /**
+   * Starts the timeout of all requests that were added since the last call. Requests that expire in the same tick share
+   * one element of `deadlines`.
+   */
   startDeadlines(now: number): void {
     if (this.lastWithDeadline === this.lastNumber) return
     this.lastWithDeadline = this.lastNumber

@@ -17,7 +17,7 @@ const Join = Schema.TaggedStruct("Join", {
   observer: Schema.Boolean,
   /** The voter that this node replaces, in the same step in which it becomes one. */
   replaces: Schema.optionalKey(Schema.String),
-  /** The node was a member before. If it is none any more, it was removed, and is not added again. */
+  /** The node was a member before. If it is not a member now, it was removed, and is not added again. */
   wasMember: Schema.optionalKey(Schema.Boolean)
 })
 
@@ -61,7 +61,7 @@ const Identify = Schema.TaggedStruct("Identify", { profile: Profile })
 export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, Identify])
 export type AdminRequest = typeof AdminRequest.Type
 
-/** `changed` false: everything was as requested before. */
+/** The request has succeeded. `changed` is false if everything was already as requested. */
 const Done = Schema.TaggedStruct("Done", {
   changed: Schema.Boolean,
   leader: Schema.optionalKey(Schema.String),

@@ -46,6 +46,7 @@ const finishRead = (s: State, one: LeaderRead, index: Index): void => {
   if (remote !== undefined) {
     const { batch, runId, peer } = remote
     s.messages.push({ _tag: "ReadIndexReply", from: s.id, to: peer, term: s.term, batch, runId, index })
+    // The follower can answer its reads only when it knows that `index` is committed, so it must be told at once.
     const progress = s.progress.get(peer)
     if (progress !== undefined) progress.commitWanted = Math.max(progress.commitWanted, index)
     s.isReplicationDue = true
@@ -81,7 +82,7 @@ export const confirmNewReads = (s: State): void => {
     const reads = s.newReads
     s.newReads = []
     s.round++
-    // A leader's `progress` always includes itself.
+    // The cast is right, because a leader's `progress` always includes itself.
     ;(s.self as Progress).round = s.round
     s.rounds.push({ round: s.round, index: s.commit, reads })
     sendHeartbeats(s, "voters")

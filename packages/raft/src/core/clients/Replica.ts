@@ -31,8 +31,9 @@ import { typeId } from "../typeId.ts"
 const MAX_FAILED_MESSAGE_CHARS = 1000
 
 /**
- * This process is too old for an entry or a snapshot. A state machine throws it where the other nodes go on: then the
- * node stops, instead of having another state than they. Its data is intact.
+ * The code of this process is too old for an entry or a snapshot. Any other error of a state machine only fails the
+ * command. This one stops the node, because nodes with newer code do apply the entry, and this node's state would
+ * differ from theirs. Its data is intact.
  */
 export class ProgramTooOld extends Error {
   static readonly is = typeId(this, "ProgramTooOld")
@@ -67,7 +68,10 @@ const requireBytes = (result: unknown): Uint8Array => {
 /** Copies a result, so that later changes to its bytes by the state machine or the caller do not matter. */
 const copyOf = (kept: StoredResult): StoredResult => ({ ...kept, data: new Uint8Array(kept.data) })
 
-/** The text of whatever a state machine has thrown, as a snapshot would return it. Never throws. */
+/**
+ * Returns the message of whatever a state machine has thrown. The text is shortened and made valid Unicode, so that it
+ * is the same after it was stored in a snapshot. Never throws.
+ */
 export const errorText = (cause: unknown): string => {
   try {
     const message = String(cause instanceof Error ? cause.message : cause)
@@ -129,7 +133,8 @@ export class Replica {
     if (entry.kind === "version") this.checkVersion(entry)
     this.appliedIndex = entry.index
     if (entry.kind === "part") {
-      // Parts whose leader was deposed are always followed by the first entry of the next leader's term.
+      // A deposed leader may leave the parts of an incomplete command. The next leader's first entry is never a part,
+      // and drops them. So all collected parts are of one term.
       const { term } = this.parts[0] ?? entry
       invariant(term === entry.term, "parts of two terms never touch", () => `${entry.index}: ${term}, ${entry.term}`)
       this.parts.push(entry)
@@ -198,6 +203,7 @@ export class Replica {
     if (entry.session === 0) return this.answer(this.runCommand(entry, parts), false)
     const session = this.sessionTable.get(entry.session)
     if (session === undefined) return { _tag: "SessionUnknown", session: entry.session }
+    // Delete and set again, to move the session to the end of the order of use.
     this.sessionTable.delete(session.id)
     this.sessionTable.set(session.id, session)
     session.lastUsed = entry.index
@@ -257,7 +263,7 @@ export class Replica {
   snapshotChunks(): { readonly index: Index; readonly chunks: Iterable<Uint8Array> } {
     const index = this.parts[0] === undefined ? this.appliedIndex : this.parts[0].index - 1
     const state = this.machine.snapshot()
-    // Later commands change the sessions while the chunks are being read.
+    // The sessions are copied now, because later commands change them while the chunks are still being read.
     const sessions = Array.from(this.sessionTable.values(), (session) => ({
       ...session,
       results: new Map(session.results)

@@ -126,7 +126,10 @@ const removeForward = (s: State, requestId: number): boolean => {
   return s.forwards.delete(requestId)
 }
 
-/** The proposal was not sent, so it is certain that no leader has it. Another one may soon be elected. */
+/**
+ * The transport has dropped the proposal, so it is certain that no leader has it. It is refused with `NotLeader`, so
+ * that the caller retries it, perhaps with a new leader.
+ */
 export const forwardDropped = (s: State, { requestId }: Forward): void => {
   if (removeForward(s, requestId)) refuse(s, requestId, "NotLeader")
 }
@@ -178,7 +181,7 @@ export const awaitEntry = (s: State, index: Index, term: Term, requestId: number
 const isAfter = (request: WaitingRequest, index: Index, term: Term): boolean =>
   request.term > term || (request.term === term && request.index > index)
 
-/** Waits, or answers at once if the entry at that index has already been returned. */
+/** Lets a request wait for its entry. Answers it at once if the entry at that index has been applied already. */
 const awaitCommit = (s: State, index: Index, term: Term, requestId: number): void => {
   if (index <= s.applied) return answer(s, index, term, s.log.termAt(index), requestId)
   awaitEntry(s, index, term, requestId)
@@ -190,13 +193,17 @@ const answer = (s: State, index: Index, term: Term, committedTerm: Term, request
 }
 
 /**
- * The entry at `index` with this term is committed: answers all requests that it decides. Terms never decrease along a
- * log, so an entry of an earlier term can no longer be committed at a higher index. Its request ends at once, because
- * the log may reach that index only after further commands.
+ * Called when the entry at `index` with this term is committed. Answers all requests whose outcome that decides. These
+ * are the requests up to `index`, and also all requests of earlier terms. Terms never decrease along a log, so their
+ * entries can no longer be committed at a higher index. They end now, because on an idle cluster the log might never
+ * reach their index.
  */
 export const answerCommitted = (s: State, index: Index, term: Term): void => answerUpTo(s, index, term, term)
 
-/** A snapshot has replaced the log up to (index, term), so the result of single entries is no longer known. */
+/**
+ * A snapshot has replaced the log up to (index, term). The requests up to there end as `Unknown`, because the snapshot
+ * does not tell which entries it contains.
+ */
 export const answerBySnapshot = (s: State, index: Index, term: Term): void => answerUpTo(s, index, term, TERM_UNKNOWN)
 
 const answerUpTo = (s: State, index: Index, term: Term, termUpToIndex: Term): void => {
@@ -244,6 +251,7 @@ export const answerTransfers = (s: State, leader: NodeId): void => {
 
 /** Answers every open request when the node stops. */
 export const endAllRequests = (s: State): void => {
+  // This ends every request that waits for an entry as `Unknown`.
   answerBySnapshot(s, Infinity, Infinity)
   for (const requestId of s.forwards.keys()) s.replies.push({ _tag: "Unknown", requestId })
   s.forwards.clear()

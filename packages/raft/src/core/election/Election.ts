@@ -100,7 +100,7 @@ export const receivePreVote = (s: State, message: PreVote): void => {
 
 export const receivePreVoteReply = (s: State, message: PreVoteReply): void => {
   if (s.role !== "preCandidate") return
-  // A grant with a lower term answers an older question.
+  // A grant names the term that this node would campaign in. One with another term answers an earlier pre-vote.
   if (message.granted && message.term !== s.term + 1) return
   if (!s.votes.has(message.from)) s.votes.set(message.from, message.granted)
   concludeElection(s)

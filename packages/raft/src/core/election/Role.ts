@@ -23,8 +23,9 @@ export const mayCampaign = (s: State): boolean =>
   isOrWasVoter(s) && canVote(s) && s.holes.length === 0 && !s.needsSnapshot
 
 /**
- * True for a voter. Also true for a node that the newest configuration removes, until that is known to be committed. It
- * may have the only log that the remaining voters can follow (thesis 4.2.2, figure 4.6). It does not count itself.
+ * True for a voter. Also true for a node that the newest configuration removes, until that configuration is known to be
+ * committed. Such a node may have the only log that the remaining voters can follow, so it must be able to campaign
+ * (thesis 4.2.2, figure 4.6). Its own vote does not count then.
  */
 const isOrWasVoter = (s: State): boolean => {
   const { inForce } = s.configurations
@@ -32,7 +33,10 @@ const isOrWasVoter = (s: State): boolean => {
   return inForce.index > s.commit && isVoter(s.configurations.at(inForce.index - 1).configuration, s.id)
 }
 
-/** True if this node may vote: it has everything that it ever acknowledged, or knows what became of it. */
+/**
+ * True if this node may vote: its disk works, it is not waiting for entries that it has lost, it is not installing a
+ * snapshot, and it knows the term of its last entry.
+ */
 export const canVote = (s: State): boolean =>
   !s.failed && !s.diskHung && s.recoverTo === 0 && s.installing === undefined && s.log.lastTerm >= 0
 

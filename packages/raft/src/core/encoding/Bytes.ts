@@ -35,11 +35,15 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 
 /**
- * Up to this length, a string without special characters is converted here. A call of the encoder would take longer.
+ * ASCII strings up to this length are converted by a loop in this file, which is faster than calling `TextEncoder` or
+ * `TextDecoder`.
  */
 const maxShortText = 32
 
-/** Converts one number at a time, because a `DataView` of the whole bytes would cost more than the conversion. */
+/**
+ * Scratch memory to convert one float at a time. Creating a `DataView` for each message would cost more than the
+ * conversion.
+ */
 const float = new DataView(new ArrayBuffer(8))
 const floatBytes = new Uint8Array(float.buffer)
 
@@ -68,7 +72,10 @@ export class Writer {
     this.bytes = larger
   }
 
-  /** Runs `write`, or repeats the bytes that it wrote for the same `source` in the message before. */
+  /**
+   * Runs `write`, which writes the immutable object `_source`. `PartsWriter` overrides this, to copy the bytes instead
+   * if the message before had the same object.
+   */
   repeatable(_source: object, write: () => void): void {
     write()
   }
@@ -82,7 +89,7 @@ export class Writer {
   uint(value: number): void {
     this.reserve(8)
     let rest = value
-    // Operators on bits are fast, but only have 32.
+    // Bit operators are fast, but work on 32 bits only. Larger numbers take the second loop.
     for (; rest >= 128 && rest < 2 ** 31; rest >>>= 7) this.bytes[this.length++] = (rest & 127) | 128
     while (rest >= 128) {
       this.bytes[this.length++] = (rest % 128) | 128
@@ -113,7 +120,7 @@ export class Writer {
     if (value.length > maxShortText || !this.shortText(value)) this.blob(encoder.encode(value))
   }
 
-  /** Returns false, and writes nothing, if the text has special characters. */
+  /** Writes a text that is all ASCII. Otherwise returns false, and writes nothing. */
   private shortText(value: string): boolean {
     const { length } = value
     this.reserve(length + 1)
@@ -133,7 +140,10 @@ export class Writer {
   }
 }
 
-/** From this length on, writing an array separately costs less than copying it. */
+/**
+ * From this length on, a `PartsWriter` returns a byte array as a part of its own, because that costs less than copying
+ * it.
+ */
 const SEPARATE_BYTES = 4096
 
 /** What a writer has written for an object that never changes. */
@@ -154,8 +164,9 @@ const shared: { bytes: Uint8Array; used: number; written: Written | undefined } 
 const sharedBytes = 64 * 1024
 
 /**
- * A writer that does not copy long byte arrays. They must not change until the parts have been used. Finish one before
- * you create the next.
+ * A writer that returns its result in several *parts*, so that it need not copy long byte arrays. These arrays must not
+ * change until the parts have been used. All such writers share one buffer, so call `parts` on one before you create
+ * the next.
  */
 export class PartsWriter extends Writer {
   /** The parts that are complete. The current part begins at `from` in `bytes`. */
@@ -202,7 +213,10 @@ export class PartsWriter extends Writer {
     this.written = { source, bytes: this.bytes.subarray(this.from + start, this.length) }
   }
 
-  /** Together, they are what `done` of a `Writer` returns. */
+  /**
+   * Finishes the writer, and returns its parts. Joined, they are the bytes that `done` of a plain `Writer` would
+   * return.
+   */
   parts(): ReadonlyArray<Uint8Array> {
     shared.bytes = this.bytes
     shared.used = this.length
@@ -260,7 +274,10 @@ export class Reader {
     return float.getFloat64(0)
   }
 
-  /** Returns a view of the input's memory. Never a `Buffer`, because its `slice` would share that memory, too. */
+  /**
+   * Returns a view of the input's memory. It is never a `Buffer`, because callers copy with `slice`, and the `slice` of
+   * a `Buffer` does not copy.
+   */
   blob(): Uint8Array {
     const size = this.uint()
     const at = this.take(size, `${size} bytes`)
@@ -279,7 +296,7 @@ export class Reader {
     }
   }
 
-  /** Reads a short text without special characters. Otherwise returns `undefined`, and reads nothing. */
+  /** Reads a short ASCII text. Otherwise returns `undefined`, and reads nothing. */
   private shortText(): string | undefined {
     const { bytes, offset } = this
     const size = bytes[offset]

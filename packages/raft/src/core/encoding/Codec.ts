@@ -46,8 +46,8 @@ export const encodeMessage = (message: Message): Uint8Array => {
 }
 
 /**
- * The same bytes in several arrays. Long data is not copied, so it must not change until they have been sent. The first
- * array begins with `headBytes` more, for the transport.
+ * Like `encodeMessage`, but returns the bytes in several arrays. Long data is not copied, so it must not change until
+ * the arrays have been sent. The first array begins with `headBytes` free bytes, where the transport puts its header.
  */
 export const encodeMessageParts = (message: Message, headBytes = 0): ReadonlyArray<Uint8Array> => {
   const writer = new PartsWriter(MESSAGE_SIZE_HINT, headBytes)
@@ -79,6 +79,7 @@ const writeAppendReply = (writer: Writer, message: Extract<Message, { readonly _
   writer.bool(message.ok)
   writer.uint(message.index)
   writer.uint(message.hintIndex)
+  // This is a float, because it may be -1 (`TERM_UNKNOWN`), which `uint` can't write.
   writer.float(message.hintTerm)
   writer.bool(message.corrupted)
   writer.bool(message.wantsSnapshot)
@@ -218,7 +219,10 @@ const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message =>
   }
 }
 
-/** Messages between a leader and its followers. The two most frequent ones avoid the spread, which is slow. */
+/**
+ * Reads the messages between a leader and its followers. The two most frequent ones are built without `...head`,
+ * because a spread is slow.
+ */
 const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Message => {
   const { from, term, to } = head
   switch (_tag) {

@@ -47,7 +47,8 @@ export const readEntry = (reader: Reader): Entry => {
 }
 
 export const writeEntries = (writer: Writer, entries: ReadonlyArray<Entry>): void => {
-  // A leader sends the same entries to all followers.
+  // A leader sends the same array of entries to all followers, so the writer may reuse the bytes from the message
+  // before.
   writer.repeatable(entries, () => {
     writer.uint(entries.length)
     for (const entry of entries) writeEntry(writer, entry)

@@ -1,6 +1,7 @@
 /**
- * Gives a Raft cluster a random identity, and keeps the nodes of other clusters out. Two clusters have entries with the
- * same index and term, so Raft alone would take one log for the other.
+ * Gives a Raft cluster a random identity, and keeps the nodes of other clusters out. Raft takes two entries with the
+ * same index and term to be equal. That holds only within one cluster, so without an identity a node could mix the logs
+ * of two clusters.
  *
  * The first entry of the first leader proposes the identity (`startTerm`). Like any entry it may be lost, and the next
  * leader then proposes another. Once it is committed, a second configuration records that: the identity is *settled*.
@@ -30,7 +31,10 @@ export const formatIdentity = (identity: number): string => identity.toString(16
 const stages = 4
 const proposed = 0
 const settled = 1
-/** Settled, and the receiver once had the log of this cluster. */
+/**
+ * The identity is settled, and the receiver once had the log of this cluster. If the receiver has no data now, it has
+ * lost its disk.
+ */
 const settledWithReceiver = 2
 /** The sender asks for votes to found a cluster. In place of an identity, the stamp has the hash of its first members. */
 const founding = 3
@@ -47,8 +51,10 @@ export const settledLineage = (s: State): Lineage | undefined => {
 }
 
 /**
- * Leader: settles a committed identity, and later records each *absent* node that has got the log. A founder is absent
- * as long as it has never had the log. Only then is an empty disk on it new, and not lost.
+ * Runs after each input, and acts only on a leader. Once the identity is committed, it appends the configuration that
+ * settles it. That configuration lists the *absent* founders: those that have never had the log. Later, it takes each
+ * founder off that list when it has got the log. The list tells whether a node with an empty disk is new, or has lost
+ * its data.
  */
 export const recordPresence = (s: State): void => {
   const { configuration, index } = s.configurations.inForce
@@ -57,7 +63,8 @@ export const recordPresence = (s: State): void => {
   if (s.role !== "leader" || s.commit < s.termStart || index > s.commit || s.transfer !== undefined) return
   const absent = (lineage.absent ?? lineage.founders).filter((id) => {
     const peer = s.progress.get(id)
-    // After a recovery, the lost nodes are no members until they return.
+    // A founder that is no member does not stay on the list, except after a recovery. The lost nodes are no members
+    // then, but are expected to return with empty disks.
     return peer === undefined ? lineage.predecessors !== undefined : peer.match < s.termStart
   })
   if (absent.length !== lineage.absent?.length) appendAndUse(s, { ...configuration, lineage: { ...lineage, absent } })
@@ -82,9 +89,13 @@ export const stampMessages = (s: State, messages: ReadonlyArray<Message>): Reado
   return messages
 }
 
-/** This node has no data, but its cluster exists. It may have voted and acknowledged before, so it waits for a leader. */
+/**
+ * Called when this node has no data, but learns that its cluster exists. It may have voted and acknowledged entries
+ * before it lost its disk. So it casts no vote until a leader has sent it the log.
+ */
 export const abstain = (s: State): void => {
-  // Corrupted entries may hide the identity. `Repair.ts` has the rules for such a node.
+  // A node with corrupted entries may only seem to lack the identity, because the entry with it is among them.
+  // `Repair.ts` has the rules for such a node.
   if (s.recoverTo > 0 || s.holes.length > 0 || settledLineage(s) !== undefined) return
   s.recoverTo = RECOVER_UNKNOWN
   s.isHardStateDirty = true
@@ -95,7 +106,10 @@ export const abstain = (s: State): void => {
 const isFromLeader = ({ _tag }: Message): boolean =>
   _tag === "Append" || _tag === "Heartbeat" || _tag === "Commit" || _tag === "SnapshotChunk" || _tag === "TimeoutNow"
 
-/** A node without this cluster's log may follow and vote, but neither lead nor supply entries of its own cluster. */
+/**
+ * Whether a message is safe to accept from a node that has no settled identity. Such a node may follow this cluster's
+ * leader and vote. It must not act as a leader, ask for votes, or supply entries that belong to another identity.
+ */
 const isHarmless = (message: Message): boolean =>
   message._tag === "EntriesFound" ? message.stamp === undefined : !isFromLeader(message) && !asksForVote(message)
 
@@ -105,7 +119,8 @@ export const admit = (s: State, message: Message): boolean => {
   const { stamp = 0 } = message
   const own = configuration.lineage?.identity ?? 0
   const stage = stamp % stages
-  // A node that voted for founders with different lists could help each of them to a cluster of its own.
+  // A node that is founding a cluster answers only founders with the same list of first members. If it voted for
+  // founders with different lists, it could help each of them to a cluster of its own.
   if (stage === founding) return wouldFound(s) ? stamp === foundingStamp(s) : settledLineage(s) === undefined
   if (Math.floor(stamp / stages) === own) return true
   if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)

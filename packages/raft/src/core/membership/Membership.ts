@@ -44,7 +44,11 @@ const refusal = (s: State, input: ChangeMembership): RefusedReason | undefined =
   return input.force ? undefined : catchUpRefusal(s, configuration, voters)
 }
 
-/** True if a voter would refuse every vote. It could block the cluster forever: no leader would end its recovery. */
+/**
+ * True if a node would refuse every vote, because it is still recovering its log. As a voter, it could block the
+ * cluster for ever: no leader can be elected without it, and only a leader can end its recovery. A new node that has
+ * not reported yet counts as recovering.
+ */
 const castsNoVotes = (s: State, configuration: Configuration, id: NodeId): boolean => {
   if (id === s.id) return s.recoverTo > 0
   const recovering = s.progress.get(id)?.recovering
@@ -59,7 +63,7 @@ const catchUpRefusal = (
 ): RefusedReason | undefined => {
   let active = 0
   for (const id of voters) {
-    // Unknown peers were refused before, because they cast no votes.
+    // The cast is right: `refusal` has already refused new voters that the leader does not know.
     const peer = s.progress.get(id) as Progress
     if (isActive(s, peer)) active++
     if (configuration.voters.includes(id)) continue

@@ -49,7 +49,10 @@ const refuseAppend = (
 const refuseForCorruption = (s: State, message: Append | Heartbeat, { firstLost, firstMissing }: Hole): void =>
   refuseAppend(s, message, firstLost - 1, firstMissing - 1, Math.max(0, s.log.termAt(firstMissing - 1)), true)
 
-/** A snapshot must reach this index to help this node: its log starts there, or its disk has a newer snapshot. */
+/**
+ * Returns the lowest index that a snapshot from the leader must have to be of use here. An older one would leave a gap
+ * before this node's log, or be older than the snapshot on its disk.
+ */
 export const lowestUsefulSnapshot = (s: State): Index => Math.max(s.log.compactedTo, s.snapshot?.index ?? 0)
 
 /** Asks for a new snapshot, because the bytes of this node's own are lost. The disk accepts none that is older. */
@@ -163,7 +166,10 @@ export const receiveCommit = (s: State, message: Commit): void => {
   if (s.installing === undefined && !s.needsSnapshot) commitTo(s, Math.min(message.commit, s.matchedIndex))
 }
 
-/** True if entries that this node acknowledged to this leader are missing: the disk is an old copy. */
+/**
+ * True if entries that this node has acknowledged to this leader are missing. Its disk was then lost, or replaced by an
+ * old copy.
+ */
 const lacksAcknowledged = (s: State, { match, matchTerm }: Heartbeat): boolean => {
   if (match > s.log.lastIndex) return true
   const own = s.log.termAt(match)

@@ -55,9 +55,12 @@ export const hasPersistWork = (s: State): boolean =>
   isRewriteDue(s)
 
 /**
- * The disk of a running node has lost entries. Adds the log from the first one on to the next write. Returns true if that
- * must be one atomic write, because it replaces durable entries. The disk accepts it even if it takes the lost entries
- * for intact. Entries that a snapshot covers are dropped instead: only slow followers could need them.
+ * Handles entries that the disk of a running node has lost, and that are still in memory. Adds the log from the first
+ * of them on to the next write. That write truncates the log there first, so the storage accepts it even if it has not
+ * noticed the corruption itself. Lost entries that a snapshot covers are dropped instead, because only slow followers
+ * could need them.
+ *
+ * Returns true if entries are rewritten. That must be one atomic write, because it replaces entries that were durable.
  */
 const prepareRewrite = (s: State): boolean => {
   if (!isRewriteDue(s)) return false
@@ -80,10 +83,12 @@ const isContiguous = (entries: ReadonlyArray<Entry>, length = entries.length): b
   length === 0 || (entries[length - 1] as Entry).index === (entries[0] as Entry).index + length - 1
 
 /**
- * Joins the repaired entries with the new tail, because one write must be a contiguous run of indexes. If the two are
- * not adjacent, everything from the first repaired entry on is written again in the same atomic step. If a hole remains
- * in between, only the first run is written now and the rest next time: no message that waits for this write covers
- * entries beyond the hole.
+ * Returns the entries for a write that has both repaired entries and the new `tail` of the log. One write must be a
+ * contiguous run of indexes, so there are three cases:
+ * - If the repaired entries and the tail are adjacent, they are joined.
+ * - Otherwise, everything from the first repaired entry on is written again, in one atomic step.
+ * - If a hole lies in between, that is not possible. Only the first run of repaired entries is written now, and the
+ *   rest next time. That is safe, because no message that waits for this write reports entries beyond the hole.
  */
 const withRepairedEntries = (
   s: State,
@@ -109,9 +114,10 @@ const withRepairedEntries = (
 }
 
 /**
- * Collects what has not been given to the disk yet into one write. A long log is written in several, so that a slow
- * disk shows its progress. But a new term or the end of a recovery is durable only together with all entries so far,
- * and an install follows them.
+ * Collects what has not been given to the disk yet into one write. Many entries are split over several writes, so that
+ * a slow disk reports progress and is not taken for hung. There are exceptions. A new term, a vote or the end of a
+ * recovery must become durable together with all entries so far. So must repaired entries. And before a snapshot is
+ * installed, all entries must have been given to the disk.
  */
 export const takePersistWork = (s: State): PersistWork | undefined => {
   if (!hasPersistWork(s)) return undefined
@@ -158,7 +164,10 @@ export const sendOnceWritesDurable = (s: State, message: Message): void => {
   else if (!s.diskHung) s.heldForLog.push({ write: s.lastWrite, message })
 }
 
-/** True if the disk was given the whole log. Messages about the log wait for the last write of it. */
+/**
+ * True if the disk was given the whole log. Until then, messages that report the log can't be tied to a write, because
+ * the last part has no write yet.
+ */
 export const isLogSubmitted = (s: State): boolean => s.dirtyFrom === Infinity
 
 /** Ties the messages held in this cycle to its write. Sends those whose state is already durable. */

@@ -28,7 +28,10 @@ export interface SnapshotTransfer {
   progressAt: number
   /** Retries since the last progress. Each waits twice as long, because the link may only be slow. */
   retries: number
-  /** Clock when the peer last reported a loss. Its responses to earlier chunks report the same one. */
+  /**
+   * The time at which the leader last resent chunks because the peer reported a loss. The peer's responses to chunks
+   * that were sent before that time report the same loss, and are ignored.
+   */
   retriedAt: number
 }
 
@@ -130,16 +133,16 @@ export class Progress {
   }
 
   /**
-   * The peer has lost entries beyond `match` that it had acknowledged. It has filled them in memory up to `filled`.
-   * Continue after that, or after the end of the leader's log. `late`: this answers a message that was sent before the
-   * current probe.
+   * Called when the peer reports that it has lost entries after `match`, which it had acknowledged. It has got them
+   * back up to `filled`, but only in memory. The leader continues after `filled`, or after the end of its own log if
+   * that is shorter. `late` says that the report answers a message that was sent before the current probe.
    */
   handleLoss(match: Index, filled: Index, lastIndex: Index, late: boolean): void {
     this.match = Math.min(this.match, match)
     const next = Math.min(filled, lastIndex) + 1
     if (this.state === "probe" && this.isProbing && (late || this.next === next)) return
-    // Let a transfer in progress continue. Every response to a heartbeat reports the same corruption and would restart
-    // it.
+    // If a snapshot is being sent, let it continue. Every response to a heartbeat reports the same corruption again,
+    // and would otherwise restart the transfer.
     if (this.state === "snapshot") return
     this.becomeProbe(next)
   }

@@ -3,14 +3,19 @@
  * paper "Protocol-Aware Recovery for Consensus-Based Storage" (CTRL/PAR, FAST 2018).
  *
  * Corrupted entries are holes in the log. While there is a leader, its appends fill them. The node refuses any append
- * that does not start before its first hole (`corrupted`), and acknowledges nothing beyond it. Without a leader it asks
- * all members. A node with holes votes, because it knows its last index and term, but does not campaign.
+ * that does not start before its first hole, with a reply that has `corrupted` set, and acknowledges nothing beyond the
+ * hole. Without a leader it asks all members. A node with holes still votes if it knows its last index and term, but
+ * does not campaign.
  *
- * A hole is closed once the entries that fill it are known to belong to the same log as the entries after it. Either an
- * append reaches past the hole: a match at the next intact entry proves it by Log Matching, and a conflict truncates
- * that entry. Or a run of entries from a peer ends in an intact entry of this node. Until then, the entries that fill
- * the hole are in memory only and are not acknowledged. After a crash the node must find the hole again, and not a
- * mixture of two logs.
+ * A hole is *closed* once the entries that fill it are known to belong to the same log as the entries after it. The
+ * proof is Raft's Log Matching property: if two logs have an entry with the same index and term, they are equal up to
+ * that entry. So one of these must happen:
+ * - A leader's append reaches past the hole. If it matches the next intact entry, that is the proof. If it conflicts,
+ *   that entry and all after it are truncated.
+ * - A peer sends a run of entries that ends in an intact entry of this node.
+ *
+ * Until then, the entries that fill the hole are in memory only and are not acknowledged. After a crash the node must
+ * find the hole again, and not a mixture of two logs.
  *
  * A node whose disk was replaced by an older copy learns it from the leader's `Heartbeat.match`. It asks for the
  * missing entries and casts no vote until it has them (`recoverTo`).
@@ -72,9 +77,9 @@ const maxMissingTerm = (s: State, hole: Hole): Term => {
 }
 
 /**
- * If the missing entries are older than the leader's entry before them, they conflict with any entry that the leader
- * will append there. Truncates them like any conflict. Otherwise a leader with nothing to append would leave the hole
- * open forever.
+ * Truncates the log at a hole whose missing entries can't be in the leader's log. That is so if their term is lower
+ * than that of the leader's entry before them, because terms never decrease along a log. Without this, a leader that
+ * has nothing to append would leave the hole open forever.
  */
 const truncateStale = (s: State, hole: Hole): void => {
   if (hole.firstMissing > s.commit && maxMissingTerm(s, hole) < s.log.termAt(hole.firstMissing - 1))
@@ -117,11 +122,17 @@ const truncateHoles = (s: State, from: Index): void => {
   announceRepaired(s)
 }
 
-/** True if the entry at `index` was lost. Then nothing proves that the log after it continues a snapshot of `index`. */
+/**
+ * True if the entry at `index` was lost. If a snapshot ends at that index, the node can't check that its log after it
+ * continues that snapshot.
+ */
 export const isLost = (s: State, index: Index): boolean =>
   s.holes.some((hole) => hole.firstLost <= index && index <= hole.lastMissing)
 
-/** A snapshot has replaced the log up to `index`. A log that is kept has confirmed the holes before that entry. */
+/**
+ * Removes holes after a snapshot up to `index` was installed. If the log was dropped, all holes go. If it was kept, its
+ * entry at `index` has matched the snapshot, which confirms the holes up to there.
+ */
 export const removeInstalledHoles = (s: State, index: Index, keepLog: boolean): void => {
   if (s.holes.length === 0) return
   if (keepLog) for (const hole of s.holes) if (hole.firstLost <= index) queueForDisk(s, hole, hole.lastLost)
@@ -130,11 +141,12 @@ export const removeInstalledHoles = (s: State, index: Index, keepLog: boolean): 
 }
 
 /**
- * The log will be replaced by a snapshot although it may contain acknowledged entries. No votes until this node has the
- * leader's log again.
+ * Called when a snapshot will replace the whole log, although that may contain entries which this node has
+ * acknowledged. The node casts no votes until it has the leader's log up to the same index again.
  */
 export const giveUpLog = (s: State): void => {
   s.recoverTo = s.log.lastIndex
+  // With an earlier term here, the next heartbeat lowers `recoverTo` if the leader's log is shorter (`updateRecovery`).
   s.recoverTerm = s.term - 1
   s.isHardStateDirty = true
   s.events.push({ _tag: "LogLost", recoverTo: s.recoverTo })
@@ -172,7 +184,10 @@ export const reportLostLog = (s: State, message: Heartbeat): void => {
   })
 }
 
-/** Ends the recovery when the log equals a leader's up to `recoverTo`. A later leader's shorter log is enough. */
+/**
+ * Called for each heartbeat. Learns from the leader up to where this node must get the log before it votes again
+ * (`recoverTo`). If a later leader has a shorter log, that length is enough.
+ */
 export const updateRecovery = (s: State, message: Heartbeat): void => {
   if (s.recoverTo === 0) return
   if (s.recoverTo === RECOVER_UNKNOWN || message.term > s.recoverTerm) {
@@ -184,9 +199,9 @@ export const updateRecovery = (s: State, message: Heartbeat): void => {
 }
 
 /**
- * Ends the recovery once the log equals a leader's up to `recoverTo`. This is written together with the entries that
- * complete it. If a voter crashed between two separate writes, its entries would count but its votes would not, and the
- * cluster could be left without a leader.
+ * Ends the recovery once the log equals a leader's up to `recoverTo`. The cleared `recoverTo` is stored in the same
+ * write as the entries that complete the recovery. With two writes, a crash in between would leave a voter that has the
+ * entries but still refuses to vote. The cluster could then be left without a leader.
  */
 export const endRecovery = (s: State): void => {
   if (s.recoverTo === 0 || s.matchedIndex < s.recoverTo) return
@@ -208,6 +223,7 @@ export const requestMissingEntries = (s: State): void => {
     if (to === s.id) continue
     const ask = { _tag: "EntriesWanted", from: s.id, to, term: s.term, fromIndex: bottom } as const
     s.messages.push({ ...ask, toIndex: top })
+    // A response has a limited size, and ends at `toIndex`. For a long hole, also ask for its first part.
     if (part < top) s.messages.push({ ...ask, toIndex: part })
   }
   s.repairRounds++
@@ -216,7 +232,10 @@ export const requestMissingEntries = (s: State): void => {
   s.events.push({ _tag: "CorruptionOnMajority", from: hole.firstMissing, to: hole.lastMissing })
 }
 
-/** Returns a run of entries of one log. It never crosses the end of this node's own holes, where two logs may meet. */
+/**
+ * Answers `EntriesWanted` with a contiguous run of entries. If this node has holes itself, the run never crosses the
+ * end of one, because the entries on its two sides may still belong to different logs.
+ */
 export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => {
   const { limits, log } = s
   let top = Math.min(message.toIndex, log.lastIndex)
@@ -226,7 +245,8 @@ export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => 
   while (bottom - 1 >= Math.max(message.fromIndex, log.compactedTo + 1)) {
     const entry = log.at(bottom - 1)
     bytes += entryBytes(entry)
-    // Always include two entries: a single one would prove nothing.
+    // Allow two entries even beyond the size limits. The asking node needs one entry to match against its own log, so a
+    // single one would fill nothing.
     const full = bottom < top && (bytes > limits.maxAppendBytes || top - bottom + 2 > limits.maxAppendEntries)
     if (entry.kind === "corrupted" || full) break
     if (bottom <= top && s.holes.some((hole) => hole.lastMissing === bottom - 1)) break
@@ -248,7 +268,9 @@ export const receiveEntriesFound = (s: State, message: EntriesFound): void => {
   const followsThisLog = message.entries.some(({ index, term }) => index === before && term === log.termAt(before))
   const nextIntact = Math.min(hole.lastMissing + 1, log.lastIndex)
   const endsInThisLog = last.index === nextIntact && log.termAt(nextIntact) === last.term
-  // If a leader filled the entries before the hole, the run must prove that it belongs to the entries after it.
+  // The run ends in this node's log, so it has what the hole contained. But a leader may have filled the start of the
+  // hole already, perhaps from another log. A run that would close such a hole must also match the last entry that was
+  // filled.
   if (endsInThisLog && (first.index > hole.firstMissing || hole.firstMissing === hole.firstLost || followsThisLog))
     fillFromSameLog(s, hole, message.entries, first.index)
   else if (followsThisLog || before <= Math.max(s.commit, log.compactedTo)) fillFromCommitted(s, hole, message)

@@ -125,8 +125,9 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
 }
 
 /**
- * The peer has lost entries. If it already has all of this leader's log and still misses some, the rest might be of
- * this term, so it must not truncate. Each no-op appended here fills one more index, until the peer's hole is closed.
+ * Handles a peer that has lost entries. It may have got all of this leader's log back, and still have a hole beyond
+ * that. The missing entries there might be of this leader's term, so the peer must not simply truncate them. The leader
+ * then appends a no-op. Each no-op fills one more index, until the peer's hole is closed.
  */
 const handleCorruptedPeer = (s: State, peer: Progress, message: AppendReply): void => {
   const { lastIndex, lastTerm } = s.log
@@ -142,7 +143,10 @@ const handleRefusal = (s: State, peer: Progress, message: AppendReply): void => 
   peer.becomeProbe(Math.min(message.index, lastPossibleMatch(s, message.hintIndex, message.hintTerm) + 1))
 }
 
-/** The peer cannot read its own snapshot. Its log continues after `atLeast`. */
+/**
+ * The peer cannot read its own snapshot, and needs one from the leader. That must reach at least the index `atLeast`,
+ * where the peer's log begins.
+ */
 const replacePeerSnapshot = (s: State, peer: Progress, atLeast: Index): void => {
   peer.minSnapshotIndex = Math.max(1, atLeast)
   if (peer.transfer !== undefined && peer.transfer.meta.index >= peer.minSnapshotIndex) return
@@ -160,7 +164,8 @@ export const receiveHeartbeatReply = (s: State, message: HeartbeatReply): void =
       s.isReplicationDue = true
     }
   } else if (peer.state === "replicate" && peer.match < peer.next - 1 && message.sentAt > peer.appendedAt) {
-    // Heartbeats are answered, but the last appends are not. Send an empty append: cheap if they are only slow.
+    // The peer has answered a heartbeat that was sent after the last appends, but not these appends. They may be lost.
+    // An empty append finds that out, and costs little if they are only slow.
     if (peer.next - 1 >= s.log.compactedTo) sendAppend(s, peer, peer.next - 1, [])
   } else if (peer.state === "snapshot") requestChunks(s, peer)
   if (message.round > peer.round) {

@@ -17,7 +17,7 @@ const MAX_DELAY_FACTOR = 4
 /** A log shorter than this part of the state is not worth a snapshot. */
 const STATE_FRACTION = 1 / 4
 
-/** Bytes of the log that are cheap compared to a snapshot. */
+/** Up to this many bytes, keeping the log is cheaper than making or sending a snapshot of the state. */
 const cheapBytes = ({ limits, snapshot }: State): number =>
   Math.min((snapshot?.bytes ?? 0) * STATE_FRACTION, limits.snapshotBytes * MAX_DELAY_FACTOR)
 
@@ -60,6 +60,7 @@ export const snapshotFailed = (s: State): void => {
 
 /** A snapshot of `index` is durable and may replace the log up to there. */
 export const snapshotMade = (s: State, index: Index, bytes: number): void => {
+  // Nothing has failed here. The call ends the request, and sets the delay that applies if the snapshot is of no use.
   snapshotFailed(s)
   if (index <= (s.snapshot?.index ?? 0) || index > s.applied || index <= s.log.compactedTo) return
   s.snapshotNotBefore = s.now
@@ -77,7 +78,10 @@ export const snapshotMade = (s: State, index: Index, bytes: number): void => {
   compactLog(s)
 }
 
-/** The lowest index after which a live follower needs entries. Nodes that do not lead keep what the limits allow. */
+/**
+ * Returns the index up to which no live follower needs entries any more. A node that does not lead doesn't know that,
+ * so it returns 0, and keeps as much as the limits allow.
+ */
 const lastUnneededIndex = (s: State): Index => {
   if (s.role !== "leader") return 0
   let lowest = Infinity

@@ -39,7 +39,10 @@ export interface SnapshotHead {
   readonly sessions: number
 }
 
-/** Depends only on what a snapshot contains, so that all replicas count the same. */
+/**
+ * Returns the bytes that a stored result counts towards `maxSessionBytes`. This uses only what a snapshot preserves, so
+ * that a node which was restored from a snapshot counts the same as the others.
+ */
 export const bytesOfResult = ({ data, message }: StoredResult): number =>
   data.length + message.length + ENTRY_OVERHEAD_BYTES
 

@@ -97,8 +97,8 @@ export const snapshotInstalled = (s: State, index: Index): void => {
   s.snapshot = meta
   s.bytesSinceSnapshot = 0
   s.keptBytes = 0
-  // A log dropped for its corruption may have been committed beyond the snapshot. Those entries must come back from the
-  // leader before this node votes again (`recoverTo`).
+  // If the log was dropped because of corruption, the commit index may have been beyond the snapshot, and goes back
+  // here. The node does not vote until the leader has sent those entries again (`recoverTo`).
   s.commit = keepLog ? Math.max(s.commit, index) : index
   s.applied = index
   s.matchedIndex = Math.max(s.matchedIndex, index)
@@ -109,6 +109,7 @@ export const snapshotInstalled = (s: State, index: Index): void => {
 
 /** Received bytes were incomplete or corrupted. Nothing has changed. The next chunk restarts the transfer. */
 export const installFailed = (s: State, index: Index): void => {
+  // Only checks the invariant that this install was in progress.
   installingOf(s, index)
   s.installing = undefined
   s.incomingSnapshot = undefined

@@ -48,7 +48,10 @@ const resendFrom = (s: State, transfer: SnapshotTransfer, offset: number): void 
   transfer.progressAt = s.now
 }
 
-/** The leader can't read its newest snapshot, so the peer must get a newer one. That needs a later entry in the log. */
+/**
+ * The leader can't read its newest snapshot, so it must make a newer one for the peer. A newer snapshot needs a later
+ * entry, so this appends a no-op if the log ends at the old snapshot.
+ */
 const replaceUnreadable = (s: State, peer: Progress, index: Index): void => {
   peer.minSnapshotIndex = index + 1
   if (s.log.lastIndex === index && s.transfer === undefined) appendNoop(s)
