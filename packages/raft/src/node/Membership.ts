@@ -30,7 +30,8 @@ const denialOf = (driver: Driver | undefined, because: Refused["because"]): Deni
 
 const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome): AdminReply => {
   if (outcome._tag === "Refused") return denialOf(driver, outcome.reason)
-  // The request is retried if its outcome is unknown. Then it finds the members as they are.
+  // The outcome is unknown, or a transfer has timed out. Answer with a temporary refusal, so that the caller retries.
+  // That is safe, because the retry changes only what is not as requested yet.
   if (outcome._tag !== "Done")
     return denialOf(driver, request._tag === "Transfer" ? "Transferring" : "ChangeInProgress")
   const { leader } = outcome
@@ -43,7 +44,10 @@ export interface Responder {
   readonly finder?: PeerFinder
 }
 
-/** Answers a request of another node, in most cases only if this node leads. `identity`: of the caller's cluster. */
+/**
+ * Answers a request of another node. Any node answers `Identify` and `CatchUp`. The other requests are refused unless
+ * this node leads. `identity` is that of the caller's cluster.
+ */
 export const answerRequest = (
   { driver, finder }: Responder,
   request: AdminRequest,
@@ -107,8 +111,9 @@ export const requestFromLeader = (
 const removalIntervalMillis = 1000
 
 /**
- * Waits until this node is no member any more. The log may not tell it, because nobody sends it to a node that was
- * removed while it could not be reached. So without a leader, the node asks the others.
+ * Waits until this node has been removed from the cluster. Its own log may never tell: if the node could not be reached
+ * when it was removed, nobody sends it that entry later. So whenever the node has no leader, it asks the others for the
+ * members.
  */
 export const awaitRemoval = (
   driver: Driver,
@@ -118,7 +123,7 @@ export const awaitRemoval = (
   let asked = 0
   const isRemoved = Effect.gen(function* () {
     const { id, leader, recoverTo } = driver.raft
-    // A node that still joins has `recoverTo`.
+    // A node that is still joining has `recoverTo` set. It may be no member yet, which is no removal.
     if (leader !== undefined || recoverTo > 0) return false
     const others = [addressesOf(driver), given].flatMap((book) => Object.entries(book))
     const addresses = [...new Set(others.flatMap(([other, address]) => (other === id ? [] : [address])))]
@@ -167,7 +172,8 @@ export const join = (
   let wasMember = false
   const isRemoved = (): boolean => {
     const isMember = Object.hasOwn(addressesOf(driver), driver.raft.id)
-    // An empty founder has only its own first entry, which says nothing about the cluster.
+    // A founder without data lists itself in its own first entry. That does not show that the running cluster has it as
+    // a member, so only a configuration with a settled identity counts.
     wasMember ||= isMember && driver.raft.lineage !== undefined
     return wasMember && !isMember
   }
@@ -180,7 +186,7 @@ export const join = (
     const leader = first._tag === "Denied" ? first.leader : undefined
     const reply = leader === undefined ? first : yield* connections.ask(leader, request)
     if (reply._tag === "Denied") return yield* reportWaiting(new Refused({ because: reply.because }).message)
-    // Without a log, the node does not know the members from anywhere else.
+    // A node that has no log yet can learn the addresses of the members only from this reply.
     if (driver.raft.recoverTo > 0) finder.connect(reply.addresses)
     return !reply.changed
   })

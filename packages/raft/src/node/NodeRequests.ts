@@ -86,7 +86,8 @@ export class NodeRequests {
   }
 
   switchVersion(version: number): Effect.Effect<void, RaftError> {
-    // Other numbers cannot be encoded. Without data, the request is refused as malformed.
+    // Only such integers can be encoded. For any other number the data stays empty, and the core refuses the request as
+    // `Malformed`.
     const data = Number.isSafeInteger(version) && version >= 0 ? encodeNumber(version) : new Uint8Array(0)
     return Effect.flatMap(this.propose({ kind: "version", ...withoutSession, data }), (inForce) => {
       if (decodeNumber(inForce) <= version) return Effect.void
@@ -147,7 +148,7 @@ export class NodeRequests {
   private retry<A>(attempt: Outcome<A>): Outcome<A> {
     const schedule = Schedule.upTo(Schedule.forever, { duration: this.options.leaderWaitMillis })
     const orRemoved = Effect.mapError(attempt, (reason) =>
-      // If this node hears from a leader after all, it is a member.
+      // `isRemoved` may be outdated. If this node has a leader again, it is a member after all.
       this.isRemoved && this.driver.raft.leader === undefined && isTemporary(reason)
         ? new Refused({ because: "Removed" })
         : reason
@@ -156,8 +157,9 @@ export class NodeRequests {
   }
 
   /**
-   * Lasts a tick. Without a leader, it lasts until there is one: many requests may wait, and if they all asked each
-   * tick, the election itself would be slower. Never lasts longer than the application wants to wait.
+   * The pause before a retry. It lasts one tick if a leader is known. Without a leader, it lasts `leaderlessTicks`, or
+   * until there is one. Many requests may wait then, and if they all retried each tick, they would slow down the
+   * election. It never lasts longer than `leaderWaitMillis`.
    */
   private readonly backoff: Effect.Effect<void> = Effect.callback((resume) => {
     const forget = (): void => {
@@ -179,7 +181,10 @@ export class NodeRequests {
     for (const end of this.waiting) end()
   }
 
-  /** Ends the requests that wait for a leader when this node is no member any more. See `awaitRemoval`. */
+  /**
+   * Waits until this node is removed from the cluster. From then on, requests that wait for a leader fail with
+   * `Removed`.
+   */
   awaitRemoval(given: Configuration["addresses"] = {}): Effect.Effect<void> {
     return Effect.map(inRealTime(awaitRemoval(this.driver, this.connections, given)), () => {
       this.isRemoved = true

@@ -1,7 +1,8 @@
 /**
- * Finds the other nodes of a Raft cluster, and asks each who it is. So a node learns the new addresses of members that have
- * moved, and notices nodes of other clusters (`conflicts.ts`). It asks before it takes part, and then each second while
- * something is missing. A complete cluster with a leader sends nothing.
+ * Finds the other nodes of a Raft cluster, and asks each who it is. The answer is that node's *profile*. So a node
+ * learns the new addresses of members that have moved, and notices nodes of other clusters (`conflicts.ts`). A node
+ * asks before it takes part in the protocol. After that, it asks each second as long as it has no leader, lacks a
+ * connection to a member, or knows of a problem. In a healthy cluster, nothing is sent.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -33,11 +34,15 @@ const intervalMillis = 1000
 /** How long a round waits for silent addresses before it decides, in milliseconds. Later responses still count. */
 const roundMillis = 2000
 
-/** How long a response counts for decisions, and how long a problem is reported after it, in milliseconds. */
+/** For how many milliseconds a node's response is used for decisions. */
 const freshMillis = 10_000
+/** For how many milliseconds a problem that a response has shown is still reported. */
 const problemMillis = 60_000
 
-/** The nodes of a new cluster never start at the same moment. So a node warns only after this many rounds. */
+/**
+ * The nodes of a new cluster never start at the same moment. So a node warns of missing founders only after this many
+ * rounds.
+ */
 const quietRounds = 3
 
 const addressIn = (book: AddressBook, id: NodeId): string | undefined =>
@@ -54,9 +59,12 @@ export class PeerFinder {
     string,
     Sighting & { readonly atMillis: number; readonly problem: string | undefined }
   >()
-  /** The members that are not where the log says. */
+  /** The new addresses of members that have answered at another address than the log has for them. */
   private readonly moved = new Map<NodeId, string>()
-  /** The members according to another node. They count while this node copies the log, which may have older ones. */
+  /**
+   * The addresses of the members as another node has reported them. They are used while this node still copies the log,
+   * because its part of the log may have older ones.
+   */
   private told: AddressBook = {}
   private readonly asking = new Set<string>()
   /** Whether this node has decided to cast no vote. The core learns that only in its next cycle. */
@@ -150,7 +158,8 @@ export class PeerFinder {
     const { id, lineage, voters } = this.profile
     const isAlone = lineage === undefined && voters.length === 1 && voters[0] === id
     const { founderWaitMillis = 1.5 * intervalMillis } = this.options
-    // Only a transport between processes discovers addresses. In one process, the program knows what it has started.
+    // Only a transport between processes has `discover`. With a transport inside one process, the program knows which
+    // nodes it has started, so there is no wait.
     return isAlone && this.connections.discover !== undefined
       ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.expected), founderWaitMillis))
       : Effect.void
@@ -168,7 +177,9 @@ export class PeerFinder {
     this.connections.connect(Object.fromEntries(entries))
   }
 
-  /** Takes what another node says about itself, in its question or its response. */
+  /**
+   * Records the profile of another node, which has come with that node's question or with its response, and acts on it.
+   */
   note(other: Sighting): void {
     const self = this.profile
     if (other.id === self.id || this.driver.ended) return
@@ -192,12 +203,17 @@ export class PeerFinder {
     this.connect()
   }
 
-  /** This node has no data. If the other one has, this node must not help to start a second cluster or elect a leader. */
+  /**
+   * Called if this node has no data. If the other node has data, a cluster exists already. This node must then cast no
+   * vote until it has the log, so that it helps neither to start a second cluster nor to elect a leader.
+   */
   private noteCluster(other: Sighting): void {
     const { configuration, id } = this.driver.raft
     const { addresses, lineage, via } = other
     if (lineage === undefined || lineage.identity === configuration.configuration.lineage?.identity) return
     const isExpected = expects(other, id)
+    // A founder that has never had the log has lost nothing, and may vote. A cluster that neither expects this node nor
+    // was found through its options does not concern it.
     const isLateFounder = Object.hasOwn(addresses, id) && (lineage.absent ?? lineage.founders).includes(id)
     if (isLateFounder || (!isExpected && via === undefined)) return
     this.hasAbstained = true
@@ -211,7 +227,10 @@ export class PeerFinder {
     return this.driver.raft.configuration.configuration.addresses
   }
 
-  /** After a recovery, a node goes on looking for the lost ones, so that they cannot run on as a second cluster. */
+  /**
+   * Whether there is nothing left to ask. After a recovery this stays false until all lost nodes have returned. The
+   * node keeps calling them, so that they learn of the recovery and don't run on as a second cluster.
+   */
   private get isComplete(): boolean {
     const { id, leader, lineage } = this.driver.raft
     const others = Object.keys(this.stored).filter((one) => one !== id)
@@ -227,7 +246,10 @@ export class PeerFinder {
     return [...this.sightings.values()].filter(({ atMillis }) => now - atMillis <= millis)
   }
 
-  /** Asks at every address that this node knows of, except at those of members that it works with. */
+  /**
+   * Asks at every address that this node knows of. If it has a leader and no problem, it skips the members that it is
+   * connected to.
+   */
   private askAll(): Effect.Effect<void, never, Scope.Scope> {
     const { connections, options } = this
     const self = this.profile

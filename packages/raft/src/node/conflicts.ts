@@ -14,7 +14,10 @@ import type { Profile } from "./AdminRequest.ts"
 
 /** A node that this one has heard from recently. */
 export interface Sighting extends Profile {
-  /** Set if it answered at an address from this node's options: its own in `members`, or one to join. */
+  /**
+   * Set if the node has answered at an address from this node's options. `members`: at the address that `members` has
+   * for its name. `join`: at an address from `join`.
+   */
   readonly via?: "members" | "join" | undefined
 }
 
@@ -70,14 +73,18 @@ export const superseded = (self: Profile, other: Profile): string | undefined =>
       `was not changed, and may have commits that the recovery lost. Keep a copy of it. Then ${startAgainEmpty}`
     : undefined
 
-/** The nodes of other clusters, if they show that this node is the one in the wrong place. */
+/**
+ * If this node and others disagree about the cluster, one side must stop. Returns the nodes of other clusters if it is
+ * this node that is probably wrong, and else an empty list.
+ */
 const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArray<Sighting> => {
   const foreign = others.filter((other) => isForeign(self, other))
   const own = others.filter((other) => isSameCluster(self, other))
   // Most addresses of the option `members` lead to another cluster.
   const inMembers = foreign.filter(({ via }) => via === "members")
   if (inMembers.length >= majority(Object.keys(members).length)) return inMembers
-  // This node has no leader but itself, and the options lead to more foreign nodes with a leader than to its own.
+  // This node has no leader, or is a cluster by itself. And `join` leads to more nodes of another, working cluster than
+  // the options lead to nodes of its own.
   const ownGiven = own.filter(({ address, id, via }) => via !== undefined || members[id] === address)
   const leading = foreign.filter(({ hasLeader, via }) => via === "join" && hasLeader)
   const isAlone = self.voters.length === 1 && self.voters[0] === self.id
@@ -85,7 +92,8 @@ const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArra
   // The options lead only to another cluster. This node could serve with its own, but probably has the wrong log.
   const given = foreign.filter(({ via }) => via !== undefined)
   if (isStarting && given.length > 0 && ownGiven.length === 0 && (isAlone || own.length > 0)) return given
-  // The only founder has lost its disk and begun anew, while the nodes that joined it go on.
+  // This node is a cluster by itself, but another cluster lists it as a member at this very address. So it was that
+  // cluster's only founder, has lost its disk, and has begun anew.
   return isAlone ? foreign.filter(({ addresses }) => addresses[self.id] === self.address) : []
 }
 
@@ -110,7 +118,10 @@ const notAMember = ({ others, self }: View): string | undefined => {
   )
 }
 
-/** Nodes that lost their disks vote only after a leader has sent them the log. So too many of them can never elect one. */
+/**
+ * Refuses to go on if a cluster can never elect a leader again. Nodes that have lost their disks vote only after a
+ * leader has sent them the log. If the other voters are no majority, that never happens.
+ */
 const lostMajority = ({ others, self }: View): string | undefined => {
   const isSurvivor = ({ abstains, lineage }: Profile): boolean => lineage !== undefined && !abstains
   const survivor = self.lineage === undefined ? others.find((one) => isSurvivor(one) && expects(one, self.id)) : self

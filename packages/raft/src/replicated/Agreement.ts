@@ -9,8 +9,8 @@
  * The cluster adopts a wider declaration only when a command needs it, and only if it suits every member. Until then, a
  * node may return to its old release.
  *
- * A node needs only the objects that have had commands. If it announces that it lacks an unused object, the cluster's
- * declaration loses that object. So no later command can stop the node.
+ * A node needs only the objects that have had commands. If it announces that it lacks an unused object, that object is
+ * removed from the cluster's declaration. So the log can't get a command for it, which would stop that node.
  */
 import { randomUUID } from "node:crypto"
 import * as Record from "effect/Record"
@@ -40,7 +40,10 @@ const neededOf = (declaration: Declaration, member: Declaration, used: ReadonlyS
 export class Agreement {
   /** The declaration of this process. */
   readonly own: Declaration
-  /** Tells the announcements of this process from earlier ones of its node. */
+  /**
+   * A random id of this process. It distinguishes this process's announcements from those of earlier processes of the
+   * same node.
+   */
   readonly run = randomUUID()
   /** The objects that have had a command since they were added or dropped. The others have their initial state. */
   used = new Set<string>()

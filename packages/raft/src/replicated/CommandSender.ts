@@ -48,7 +48,7 @@ type EntryResponse = Effect.Effect<Uint8Array, RaftError>
 interface Session {
   readonly id: number
   nextSequence: number
-  /** Entries without a response, oldest first. */
+  /**  */
   readonly openSequences: Set<number>
 }
 
@@ -69,7 +69,7 @@ const retryUntilKnown = <A>(request: Effect.Effect<A, RaftError>): Effect.Effect
 export interface SenderOptions {
   /** Sends an entry, and returns its response when that is certain enough for the caller. */
   readonly propose: RaftNode["propose"]
-  /** Entries between the oldest without a response and the newest. At most `maxSessionResults`. */
+  /** Most entries from the oldest one without a response to the newest. Must not exceed `maxSessionResults`. */
   readonly maxOpenEntries: number
   readonly maxOpenCommands: number
   /** Longer entries are refused by the cluster. */
@@ -97,7 +97,7 @@ export class CommandSender {
     this.context = context
   }
 
-  /** Retries a request while the cluster has no capacity for it, as long as one waits for a leader. */
+  /** Retries a request while it is refused with `Busy`, for at most `leaderWaitMillis`. */
   private retryWhileBusy<A>(request: Effect.Effect<A, RaftError>): Effect.Effect<A, RaftError> {
     const schedule = Schedule.spaced(BUSY_BACKOFF_MILLIS).pipe(
       Schedule.upTo({ duration: this.options.leaderWaitMillis })
@@ -111,7 +111,7 @@ export class CommandSender {
       if (this.waiting.size + this.sentCommands >= this.options.maxOpenCommands) return resume(this.refused("Busy"))
       this.waiting.set(call, resume)
       this.schedule()
-      // Interrupted before it was sent: it never takes effect.
+      // If the caller is interrupted before the command is in an entry, the command is dropped and never takes effect.
       return Effect.sync(() => this.waiting.delete(call))
     })
   }
@@ -131,7 +131,10 @@ export class CommandSender {
     })
   }
 
-  /** The first entry opens the session, and the cluster's first one declares the objects. The others wait for it. */
+  /**
+   * Whether another entry may be sent now. Until this sender has a session and the cluster has a declaration, only one
+   * entry is in flight, because sending it sets up both (`prepare`).
+   */
   private hasRoom(): boolean {
     if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sentCommands === 0
     const { nextSequence, openSequences } = this.session
@@ -140,8 +143,9 @@ export class CommandSender {
   }
 
   /**
-   * Takes the next commands for one entry. The cluster accepts or refuses an entry as a whole. So an entry has only
-   * commands that need the same of the cluster, and a command that is too new can't make others fail.
+   * Takes the next commands for one entry. An entry is accepted or refused as a whole. So all its commands must need
+   * the same code version, and either all fit the cluster's declaration or none. A command that is too new for the
+   * cluster then can't make others fail.
    */
   private takeCalls(): ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void> {
     const taken = new Map<OutgoingCommand, (response: EntryResponse) => void>()
@@ -180,7 +184,10 @@ export class CommandSender {
     })
   }
 
-  /** The commands of an entry are refused together, but each caller learns what its own command needs. */
+  /**
+   * Returns the error for a command that some member is too old for. The commands of an entry are refused together, but
+   * each error names what the members lack for this one command.
+   */
   private tooNew(call: OutgoingCommand): Effect.Effect<never, RaftError> {
     const obstacles = this.machine.obstacles(call, membersOf(this.node.driver.raft.configuration.configuration))
     return this.refused("VersionUnsupported", obstacles.length > 0 ? obstacles.join("; ") : undefined)
@@ -217,7 +224,10 @@ export class CommandSender {
     return calls.every((call) => this.machine.accepts(call))
   }
 
-  /** Opens a session. If the commands need it and no member is too old, raises the code version and the declaration. */
+  /**
+   * Prepares what an entry needs. Opens a session if there is none. If the commands are newer than the cluster's code
+   * version or declaration, raises these. That fails if a member is too old.
+   */
   private prepare(calls: ReadonlyArray<OutgoingCommand>): Effect.Effect<void, RaftError> {
     const { machine, node } = this
     const { since } = calls[0]!
@@ -233,7 +243,8 @@ export class CommandSender {
       }
       if (!isEnough()) yield* widen(node, machine.agreement, isEnough)
     })
-    // All of them are idempotent.
+    // All these steps are idempotent, so they can be retried. If their outcome stays unknown, the commands themselves
+    // were still never sent. So the error is a refusal, not `OutcomeUnknown`.
     return Effect.catchIf(this.preparing.withPermit(retryUntilKnown(this.retryWhileBusy(steps))), isUnknown, () =>
       this.refused("NotLeader")
     )

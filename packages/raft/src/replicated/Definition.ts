@@ -57,10 +57,13 @@ export interface Draft<State, Error = never> {
 export interface SnapshotCodec<State> {
   /** Returns chunks of any length, best some 100 KB. */
   readonly encode: (state: State) => Iterable<Uint8Array>
-  /** Adds the next chunk to a state, at first to `empty`, or else to the initial one. */
+  /**
+   * Adds the next chunk to a state. The first chunk is added to `empty`, or to the initial state if there is no
+   * `empty`.
+   */
   readonly decode: (state: State, chunk: Uint8Array) => State
   readonly empty?: State | undefined
-  /** Whether a state has no elements. If this is set, the one to which `decode` adds the first chunk must have none. */
+  /** Tells whether a state has no elements. If given, Weft checks with it that a restore begins with an empty state. */
   readonly isEmpty?: (state: State) => boolean
   /** Set by `inChunks`: the state is an iterable of these, and a chunk is an array of them. */
   readonly element?: Codec
@@ -102,7 +105,7 @@ export interface Definition<out State, out C extends Commands> {
 export const sinceOf = (object: Definition<unknown, Commands>, command: Command): number =>
   Math.max(object.since ?? 0, command.since ?? 0)
 
-/** What is decided for a command before it runs. */
+/** The values that the log fixes for a command, so that they are the same on all nodes. */
 export type CommandContext = Pick<Draft<unknown>, "now" | "random" | "number" | "version">
 
 /** One replicated object on one node. */
@@ -115,9 +118,11 @@ export interface Instance<out State = unknown> {
   readonly watchers: Set<() => void>
   /** Applies a command, and returns its encoded `Outcome`. Throws only `ProgramTooOld`, if it can't read the payload. */
   readonly apply: (command: string, payload: Uint8Array, decided: CommandContext) => Uint8Array
-  /** Returns the path to a part of a payload of this process that an older shape lacks, if there is one. */
+  /**
+   * Returns the path to a part of a payload that a node with the `older` shape could not read, if there is such a part.
+   */
   readonly unknownPart: (command: string, payload: Uint8Array, older: Shape) => string | undefined
-  /** Returns whether this process reads all of a chunk that a newer release has written. */
+  /** Returns whether this process can decode a snapshot chunk from a newer release without dropping anything. */
   readonly readsAll: (chunk: Uint8Array) => boolean
   /** Returns the steps that compute the digest of the present state. Later commands do not change it. */
   readonly digest: () => Generator<void, number>
@@ -155,8 +160,8 @@ export const byteCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
 }
 
 /**
- * `withoutChecks` keeps the checks that decide between the members of a union, and all of these may refuse a value. The
- * returned function then tries again without any check.
+ * Replicas use a Schema from `withoutChecks`, which still has the checks that decide between the members of a union. A
+ * value may fail the checks of all members. The returned function then tries again with all checks disabled.
  */
 const orUnchecked =
   <From, To>(convert: (input: From, options?: { readonly disableChecks: boolean }) => To) =>
@@ -177,7 +182,10 @@ export const uncheckedCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
 /** Commands without a payload or result are frequent, so this skips the Schema. */
 const noValueCodec: ByteCodec<unknown> = { encode: () => new Uint8Array(0), decode: () => undefined }
 
-/** The codecs of a command. Only its sender sets `ofPayload`, to run the checks. */
+/**
+ * The codecs of a command. The sender passes `byteCodec` as `ofPayload`, so that the payload's checks run. Replicas run
+ * no checks.
+ */
 export const commandCodecs = ({ error = Schema.Never, payload, success }: Command, ofPayload = uncheckedCodec) => ({
   payload: payload === undefined ? noValueCodec : ofPayload(payload),
   success: success === undefined ? noValueCodec : uncheckedCodec(success),

@@ -1,13 +1,16 @@
 /**
  * Notices when the nodes of replicated objects have different states, for example because a command reads a clock.
  *
- * From time to time the leader appends a `Check`. Each node computes the digests of its states at that entry, and appends
- * a `Report`. States are immutable, so it can take its time. A node stops if a majority of the voters agrees on other
- * digests, whatever their releases are. If the digests differ without such a majority, each node warns.
+ * From time to time the leader appends a `Check` to the log. Each node computes a *digest*, a short hash, of each of
+ * its states at that entry, and appends them in a `Report`. States are immutable, so the node can compute slowly while
+ * further commands are applied. A node stops if a majority of the voters agrees on other digests, whatever their
+ * releases are. If the digests differ without such a majority, each node warns.
  *
- * A process that starts applies its log again, perhaps with other code. It then compares the result with the last report
- * of its own node (`verify`). The other old reports say nothing about the states that the nodes have now. So a process
- * takes part only in the checks after its announcement, and an announcement cancels the report of its node.
+ * A process that starts applies its log again, perhaps with other code. It then compares the result with the last
+ * report that its own node made before the restart (`verify`). Apart from that, old reports must not count: they were
+ * made by processes that may have ended, and say nothing about the states that the nodes have now. Each process
+ * announces itself in the log when it starts (`Agreement.ts`). It takes part only in the checks after that
+ * announcement, and the announcement cancels its node's report in the current check.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -21,13 +24,16 @@ import type { Digesting } from "./digest.ts"
 import { type Digests, encodeNotice, type Notice, type Report } from "./Notice.ts"
 import { isSame } from "./Shape.ts"
 
-/** The leader waits so many times as long as its last digest took. So large states cost at most 5 % of the time. */
+/**
+ * Between two checks, the leader pauses this many times as long as its last digests took. So even large states cost at
+ * most 5 % of the time.
+ */
 const PAUSE_FACTOR = 20
 
 interface Round {
   readonly index: Index
   readonly voters: ReadonlyArray<NodeId>
-  /** Empty once the digests are computed. */
+  /** The computations of the digests, each on the state at the check. Emptied once they have run. */
   readonly states: Array<readonly [object: string, Digesting]>
   readonly reports: Map<NodeId, Digests>
   own?: Digests
@@ -81,7 +87,10 @@ export class DigestChecks {
     this.id = id
   }
 
-  /** A node has announced a new process, whose state may be another one. */
+  /**
+   * Called when a node has announced a new process. Its state may differ from that of the process before, so the node's
+   * report no longer counts.
+   */
   restarted(node: NodeId, isThisProcess: boolean): void {
     this.isAnnounced ||= isThisProcess
     this.round?.reports.delete(node)
@@ -109,8 +118,11 @@ export class DigestChecks {
   }
 
   /**
-   * Stops the node if its log has given another state than before the restart, unless that is the state of the majority.
-   * `unapplied`: the notices at the end of the log. A report is true even if it is never committed.
+   * Called at the start, after the log was applied again. Stops the node if that has given another state than it
+   * reported before the restart, unless the new state is that of the majority.
+   *
+   * `unapplied` has the entries of Weft's own at the end of the log that are not applied yet. The reports among them
+   * count, too: a report tells truly what state the node had, even if it is never committed.
    */
   verify({ driver }: RaftNode, unapplied: ReadonlyArray<Notice>, acceptsOtherState: boolean): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
@@ -180,7 +192,10 @@ export class DigestChecks {
     })
   }
 
-  /** Draws the conclusions from the reports so far. `isFinal`: no more are expected. */
+  /**
+   * Compares this node's digests with the reports so far, and stops the node or warns if they differ. `isFinal` says
+   * that no more reports are expected.
+   */
   private compare({ driver, id }: RaftNode, warn: (text: string) => void, isFinal: boolean): void {
     const { round } = this
     if (round?.own === undefined || driver.ended) return

@@ -56,7 +56,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   /** The state as a snapshot, while a part of it can't be frozen. */
   private saved: ReadonlyArray<Uint8Array> | undefined = undefined
   private readonly isTrusted: boolean
-  /** What a snapshot is added to. */
+  /** The state to which a restore adds the chunks of a snapshot. */
   private readonly empty: State
   private readonly codec: Definition.SnapshotCodec<State>
   /** The Schema of a chunk of a snapshot, unless the state has a codec of its own. */
@@ -82,7 +82,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     this.commands = new Map(
       Object.entries(commands).map(([name, command]) => [name, Definition.commandCodecs(command)])
     )
-    // The type of the options says that each function fits the Schemas of its command.
+    // The cast is right, because the type of the options ensures that each function fits the Schemas of its command.
     this.functions = apply as unknown as Readonly<Record<string, Apply<State>>>
     this.accept(initial)
     this.declaration = {
@@ -96,7 +96,8 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   /** Makes a state the current one. If it throws, the old state stays. */
   private accept(state: State): void {
     if (this.isTrusted) {
-      // Its elements come from payloads and snapshots, which are frozen already.
+      // A trusted state is not walked. An array is still frozen itself, which is cheap and enough: its elements come
+      // from payloads and snapshots, and are frozen already.
       if (Array.isArray(state)) Object.freeze(state)
     } else {
       this.saved = freeze(state, this.current)
@@ -166,12 +167,16 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   digest(): Digesting {
     const { chunk, codec, current } = this
     if (chunk === undefined) return this.digestOfCopy(current)
-    // `inChunks` takes only iterable states.
+    // The cast is right: only `inChunks` sets `element`, and it takes only iterable states.
     if (codec.element) return digestOfElements(current as Iterable<unknown>, withoutChecks(codec.element))
     return digestOf(current, withoutChecks(chunk))
   }
 
-  /** Without a Schema, only the codec knows what belongs to a state, and what is a cache. */
+  /**
+   * Computes the digest of a state that has a codec of its own. Such a state may have fields, such as caches, that
+   * differ between nodes. Only the codec knows which fields count, so the digest is that of a copy made through the
+   * codec.
+   */
   private *digestOfCopy(state: State): Digesting {
     let copy = this.empty
     for (const chunk of this.codec.encode(state)) {

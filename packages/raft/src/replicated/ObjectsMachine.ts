@@ -1,8 +1,9 @@
 /**
  * The state machine that a Raft node runs for replicated objects. Passes each command in the log to its object.
  *
- * A node either applies a command as all others do, or stops. `Agreement` keeps commands out of the log that a member
- * could not read. `DigestChecks` notices what no declaration shows.
+ * A node either applies a command as all others do, or stops. Each release has a *declaration* of its objects and their
+ * Schemas. `Agreement` compares these, and keeps commands out of the log that a member could not read. `DigestChecks`
+ * notices differences that no declaration shows, such as a changed function.
  */
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
@@ -50,8 +51,9 @@ export interface EncodedCommand {
   readonly payload: Uint8Array
 }
 
-/** The most bytes that a command takes in an entry, and those of an entry without commands. */
+/** An upper bound of the bytes that a command takes in an entry. */
 export const bytesOfCommand = ({ name, payload }: EncodedCommand): number => name.length + payload.length + 8
+/** An upper bound of the bytes of an entry before its first command. */
 export const ENTRY_HEAD_BYTES = 32
 
 /** Encodes a log entry with several commands. All replicas use `now` as the time, and `seed` for random numbers. */
@@ -157,7 +159,7 @@ export class ObjectsMachine implements StateMachine {
     const now = reader.float()
     const generator = makeRandom(reader.uint())
     const random = (): number => nextRandom(generator)
-    // Read all of them before the first one changes anything.
+    // Decode all commands before applying the first, so that a malformed entry changes nothing.
     const commands: Array<readonly [string, Uint8Array]> = []
     while (!reader.atEnd) commands.push([reader.text(), reader.blob()])
     this.checks.isDue = true
@@ -178,7 +180,11 @@ export class ObjectsMachine implements StateMachine {
     return known.instance.apply(known.command, payload, decided)
   }
 
-  /** This process may lack an object that had been unused so far. Throws if the other nodes apply the command to it. */
+  /**
+   * Called for a command that this process does not have. It may have been allowed to start without the command's
+   * object, because that was unused. If the cluster's declaration has the command, the other nodes apply it. This then
+   * throws `ProgramTooOld`, which stops the node.
+   */
   private checkNotAgreed(name: string): void {
     const { agreed } = this.agreement
     for (const [object, { commands }] of Object.entries(agreed?.objects ?? {})) {
@@ -217,7 +223,10 @@ export class ObjectsMachine implements StateMachine {
     return this.checks.isVerified && (occasion === "due" || this.checks.problem === undefined)
   }
 
-  /** The first chunk has what all objects share. Then each chunk of an object follows the name of the object. */
+  /**
+   * The first chunk is the `SnapshotHead`. After it, chunks alternate: the name of an object, then one chunk of that
+   * object's state.
+   */
   snapshot(): Iterable<Uint8Array> {
     const { agreement, commandCount } = this
     const head = new Writer()

@@ -18,7 +18,11 @@ import * as Schema from "effect/Schema"
 import { isMap, isSet } from "./digest.ts"
 import { isPlain } from "./Shape.ts"
 
-/** An object with its keys, a collection, or a value that the copy lacks. `parts` are positions in the outline, or `AS_READ`. */
+/**
+ * One node of an outline. It describes an object (with `keys`, and `isBare` if it has no prototype), a collection (only
+ * `parts`), or a `value` that the decoded copy lacks. `parts` has, for each field or element, the position of its node
+ * in the outline, or `AS_READ`.
+ */
 type Node =
   | { readonly keys?: ReadonlyArray<string>; readonly isBare?: true; readonly parts: ReadonlyArray<number> }
   | { readonly value?: unknown }
@@ -31,7 +35,11 @@ const AS_READ = -1
 
 type Fields = Record<string, unknown>
 
-/** Where a value is. `held`: in a collection that can't replace it. `hashed`: anywhere in a key or an element of a set. */
+/**
+ * Whether `applyOutline` could replace a value at this place. `free`: it can, as in an object or an array. `held`: the
+ * value is directly in another collection, such as a map, so only its fields can be changed. `hashed`: the value is
+ * somewhere inside a key of a map or an element of a set, so nothing in it may be replaced.
+ */
 type Place = "free" | "held" | "hashed"
 
 const hasFields = (value: unknown): value is Fields =>
@@ -45,7 +53,10 @@ const elementsOf = (value: unknown): ReadonlyArray<unknown> | undefined => {
   return Result.isResult(value) ? [Result.merge(value)] : undefined
 }
 
-/** A Schema also reads a field from a getter of a class. The copy has no such getter, so it must keep the field. */
+/**
+ * Returns the keys that the restored object must have, in order. These are the keys of the original, plus any field
+ * that the Schema has read from a getter of the original. The copy has no such getter, so it must keep that field.
+ */
 const keysOf = (written: object, read: Fields): ReadonlyArray<string> => {
   const isHidden = (key: string) => key in written && !Object.prototype.propertyIsEnumerable.call(written, key)
   return [...Object.keys(written), ...Object.keys(read).filter(isHidden)]
@@ -123,9 +134,10 @@ export const applyOutline = <A>(copy: A, outline: Outline): A => {
     const present = Object.keys(read)
     const isKept = entries.every(([key, value], at) => key === present[at] && Object.is(value, read[key]))
     if (isKept && present.length === keys.length) return read
-    // An object from which keys were deleted takes several times the memory, so a new one is better.
+    // In V8, an object from which keys were deleted takes several times the memory. So build a new one where possible.
     if (!isHeld && !isBare && isPlain(read)) return Object.fromEntries(entries)
-    // The constructor of a newer class may have set further fields.
+    // Reorder the keys in place, by deleting and defining them again. An instance of a class keeps its other fields,
+    // because the constructor of a newer release may have set them.
     for (const key of isPlain(read) ? present : keys) Reflect.deleteProperty(read, key)
     for (const [key, value] of entries)
       Reflect.defineProperty(read, key, { value, configurable: true, enumerable: true, writable: true })

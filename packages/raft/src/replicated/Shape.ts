@@ -1,8 +1,9 @@
 /**
  * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. This data is its *shape*.
  * `conflict` says whether a new release may replace a shape, and `unknownPart` whether an older release could read a
- * given value. A shape has what decides the bytes of a value in `SchemaBinary`, and those of Effect's own checks that
- * `withoutChecks` has left. The code of a transformation or of a custom check is not in it.
+ * given value. A shape has all that decides the bytes of a value in `SchemaBinary`. It also names the checks that
+ * `withoutChecks` has left in the Schema, as far as they are Effect's own. The code of a transformation or of a custom
+ * check is not in it.
  *
  * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
  * an optional field, a literal and a member of a union may be added.
@@ -15,8 +16,8 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /**
- * `t` is the kind of a node. `coded` is a transformation, and `declared` a `Schema.declare` or a class. A `ref` stands
- * for the node at that depth on the way from the root.
+ * `t` is the kind of a node. `coded` is a transformation, and `declared` a `Schema.declare` or a class. A `ref` makes a
+ * shape recursive: it stands for one of its own ancestors, the one at `depth` below the root.
  */
 export type Shape = (
   | { readonly t: "leaf"; readonly name: string }
@@ -29,11 +30,14 @@ export type Shape = (
   | { readonly t: "ref"; readonly depth: number }
 ) & { readonly checks?: string }
 
-/** A field of a struct, or an element of a tuple. The records of a struct and the rest of an array are in `of`. */
+/**
+ * A field of a struct, or an element of a tuple. The index signatures of a struct, as pairs of key and value, and the
+ * rest elements of an array are not fields. They are in the shape's `of`.
+ */
 interface Field {
   readonly name: string
   readonly shape: Shape
-  /** `"encoded"`: decoding supplies a default. */
+  /** `"encoded"`: the field is optional only in the encoded form, and decoding supplies a default. */
   readonly optional: boolean | "encoded"
   /** Set by `SchemaBinary.fieldId`. */
   readonly id?: number
@@ -123,7 +127,10 @@ const linkOf = (ast: SchemaAST.Declaration): ReadonlyArray<SchemaAST.AST> => {
   return link === undefined ? [] : [link.to]
 }
 
-/** Like `SchemaBinary`, this takes the members of an inner union for those of the outer one. */
+/**
+ * Returns the members of a union. As in `SchemaBinary`, the members of a nested union count as members of the outer
+ * one.
+ */
 const membersOf = (ast: SchemaAST.Union | SchemaAST.Enum, below: (ast: SchemaAST.AST) => Shape): Array<Shape> =>
   ast._tag === "Enum"
     ? ast.enums.map(([, value]) => literalOf(value))
@@ -136,8 +143,8 @@ const membersOf = (ast: SchemaAST.Union | SchemaAST.Enum, below: (ast: SchemaAST
 export const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b)
 
 /**
- * Returns why the shape `next` can't replace `old`, or `undefined` if it can. Then each value of `old` is also one of
- * `next`, with the same bytes. `at` names the value.
+ * Returns why the shape `next` can't replace `old`, or `undefined` if it can. It can if each value of `old` is also one
+ * of `next`, with the same bytes. `at` is the path of the value, for the message.
  */
 export const conflict = (old: Shape, next: Shape, at: string): string | undefined => {
   if (isSame(old, next) || (old.t === "leaf" && old.name === "Never")) return undefined
@@ -151,7 +158,8 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   if (old.t === "declared" && !containers.test(old.name)) return otherType
   const inFields = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
   const inner = old.t === "coded" ? at : `${at}[]`
-  // The keys of a record are at the even positions. `unknownPart` does not tell several records of a struct apart.
+  // In a struct, `of` has the key and the value of each index signature. The key must stay the same. With several
+  // signatures, the values must stay the same, too, because `unknownPart` can't tell which signature a key belongs to.
   const isFixed = (i: number) => old.t === "struct" && (i === 0 || old.of.length > 2)
   const inPart = (part: Shape, i: number) =>
     isFixed(i) && !isSame(part, next.of[i]) ? otherType : conflict(part, next.of[i]!, inner)
@@ -185,7 +193,11 @@ const tagsOf = (member: Shape): ReadonlyArray<Field> => {
   return "fields" in shape ? shape.fields.filter((field) => !field.optional && stored(field.shape).t === "literal") : []
 }
 
-/** `SchemaBinary` writes which member a value has, unless all are literals of one type, or there is one without tags. */
+/**
+ * Returns how `SchemaBinary` lays out a union. A new release must not change that. Literals that are all of one type
+ * are written as that type. A single member without tags is written by itself. Any other union also writes which member
+ * the value has.
+ */
 const layoutOf = (shape: Shape): string => {
   const all = members(shape).map(stored)
   const types = new Set(all.map((member) => (member.t === "literal" ? member.name.split(" ")[0] : undefined)))
@@ -213,7 +225,8 @@ const unionConflict = (old: Shape, next: Shape, at: string): string | undefined 
     else if (member.t === "literal" || similar[0] === undefined) return `${at} lacks ${nameOf(member)}`
     else return conflict(member, similar[0], at)
   }
-  // `unknownPart` could not tell the value of a new declared type from that of an old one.
+  // A union that has a declared type may not get another one. `unknownPart` could not tell a value of the new type from
+  // one of the old type.
   const isOpaque = (member: Shape) => stored(member).t === "declared"
   return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has another type` : undefined
 }
@@ -260,7 +273,8 @@ export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<S
     case "union": {
       const paths = shape.of.map((member) => below(value, member))
       if (!paths.every(Predicate.isString)) return undefined
-      // The member that is most like the value knows best what is new.
+      // No member fits. Report the path from the member that is most like the value: the one with its tags, or else the
+      // one with the longest path.
       const tagged = paths[shape.of.findIndex((member) => hasTagsOf(member, value))]
       return tagged ?? paths.reduce((a, b) => (b.length > a.length ? b : a), "")
     }
@@ -277,7 +291,8 @@ export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<S
     }
     case "array": {
       if (!Array.isArray(value)) return ""
-      // The first shape of the rest repeats, and the others are those of the last elements.
+      // The first shape in `of` is that of the repeated elements. Any further shapes are those of the array's last
+      // elements.
       const shapeAt = (i: number) => shape.fields[i]?.shape ?? shape.of[Math.max(0, shape.of.length - value.length + i)]
       return value.map((part, i) => below(part, shapeAt(i), "[]")).find(Predicate.isString)
     }

@@ -1,4 +1,8 @@
-/** Tells a cluster the declaration of this process, and widens that of the cluster. See `Agreement.ts`. */
+/**
+ * Tells a cluster which objects this process has (its *declaration*), and asks the cluster to adopt a wider declaration
+ * when a command needs one. Both go into the log as *notices*, which are entries that Weft itself writes.
+ * `Agreement.ts` has the rules.
+ */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { membersOf } from "../core/membership/Configurations.ts"
@@ -17,7 +21,7 @@ const POLL_MILLIS = 5
 /** Backoff before a notice is sent again. */
 const RETRY_MILLIS = 100
 
-/** How often a node checks that its announcement is the last one in its name. */
+/** How often a node checks that the latest announcement under its name is still its own, in milliseconds. */
 const RECHECK_MILLIS = 5000
 
 const announcementOf = ({ id }: RaftNode, { own, run }: Agreement): Notice => ({
@@ -47,7 +51,8 @@ const pollUntil = (isDone: Effect.Effect<boolean>, maxMillis = MAX_WAIT_MILLIS) 
 /** Applies the committed entries of the node's own log. Returns the notices among the entries after them. */
 export const replay = Effect.fnUntraced(function* ({ driver, step }: RaftNode) {
   const { commit } = driver.raft
-  // A corrupted entry can't be applied until a leader has sent it. Then the core has no work.
+  // Also stop if the core has no work. That happens at a corrupted entry, which can't be applied until a leader has
+  // sent it.
   while (!driver.ended && driver.replica.applied < commit && driver.raft.hasWork())
     yield* Effect.andThen(step, Effect.yieldNow)
   return unappliedNotices(driver)
@@ -59,14 +64,18 @@ const unappliedNotices = ({ raft, replica }: RaftNode["driver"]): ReadonlyArray<
     .flatMap(({ data }) => noticeIn(data) ?? [])
 
 /**
- * Announces the declaration of a node after `replay`. Fails if the node has stopped. After a change of the release, it
- * waits briefly for the announcement. Otherwise the cluster could adopt a declaration that this node had before a rollback.
+ * Announces the declaration of a node, after `replay`. Fails if the node has stopped.
+ *
+ * If the node has another release than at its last start, this waits briefly until the announcement is in the log.
+ * Until then, the cluster goes by the node's previous announcement. After a rollback, it could adopt a newer
+ * declaration that this node can no longer apply.
  */
 export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, leaderWaitMillis: number) {
   const { driver, id } = node
   const isOwn = (notice: Notice) => notice._tag === "Announce" && notice.node === id
   const isUnchanged = agreement.isAnnounced(id) && !unappliedNotices(driver).some(isOwn)
-  // A log with only the first configuration is that of a new cluster, which may have to wait for its other members.
+  // No wait is needed if the release is unchanged. Nor does a new cluster wait, whose log has only the first
+  // configuration, because its other members may not have started yet.
   let isKnown = isUnchanged || driver.raft.lastIndex <= 1
   const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (isKnown = true))
   // The announcement of an earlier process of this node may be committed late, and replace that of this process. So
@@ -82,7 +91,8 @@ export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: A
 export const widen = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, isEnough: () => boolean) {
   yield* node.read()
   if (!agreement.isAnnounced(node.id)) yield* node.propose(encodeNotice(announcementOf(node, agreement)))
-  // A member with an older release would have to stop if the first declaration ignored it.
+  // Before the cluster adopts its first declaration, wait until all connected members have announced theirs. Otherwise
+  // it might choose one that a member with an older release can't apply, and that member would have to stop.
   const haveAllAnnounced = Effect.map(
     node.status,
     ({ connected }) => agreement.agreed !== undefined || connected.every((member) => agreement.announced.has(member))

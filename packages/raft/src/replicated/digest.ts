@@ -3,10 +3,13 @@
  * state that has diverged (`DigestChecks.ts`). The computation works in short steps, so that the node can do other work
  * in between.
  *
- * The digest is the sum of a hash for each value in the state, which also depends on the value's position. So the order
- * of a hash map or of a record's keys does not matter.
- * An absent field adds nothing, and a field that a struct does not declare counts as if it did. So a release that declares
- * a new optional field has the same digest, also if states have that field already.
+ * The digest is the sum of one hash for each value in the state. Each hash covers the value and the path to it, such as
+ * its field name or key. A sum does not depend on the order of its terms, so the order within a hash map or a record
+ * does not matter.
+ *
+ * An absent field adds nothing, and a field that a struct does not declare counts as if it were declared. So a release
+ * that declares a new optional field computes the same digest as the release before, even if states have that field
+ * already.
  */
 import { crc32 } from "node:zlib"
 import { memoize } from "effect/Function"
@@ -29,7 +32,7 @@ const BYTES_PER_VALUE = 512
 /** The steps of a computation, and then the digest. */
 export type Digesting = Generator<void, number>
 
-/** The Schema of a value. Without one, all its fields count. */
+/** The Schema that guides the walk through a value. If there is none, all fields of the value count. */
 type Guide = SchemaAST.AST | undefined
 
 type Fields = Readonly<Record<PropertyKey, unknown>>
@@ -37,7 +40,10 @@ type Fields = Readonly<Record<PropertyKey, unknown>>
 /** A value inside the state, its Schema, and a hash of the path to it. */
 type Part = readonly [value: unknown, guide: Guide, position: number]
 
-/** Each `yield` returns the digest of its part. */
+/**
+ * Yields the parts of a value. Each `yield` evaluates to the digest of the part that it has yielded, which lets a map
+ * use the digest of a key as the position of its value.
+ */
 type Parts = Generator<Part, void, number>
 
 /** The finalizer of MurmurHash3, applied to two numbers. */
@@ -53,7 +59,10 @@ const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
 const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(Schema.Struct({ value: schemaOf(ast) })))
 const bytesOf = memoize((ast: SchemaAST.AST) => uncheckedCodec(schemaOf(ast)).encode)
 
-/** A quick test that excludes most members of a union. Their full test would visit all of a large value in one step. */
+/**
+ * A quick test of whether a value may belong to a member of a union. It rules out most members without their full type
+ * guard, which would visit all of a large value at once, without a pause.
+ */
 const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
   if (ast._tag === "Arrays") return Array.isArray(value)
   if (ast._tag === "Suspend") return mayHave(ast.thunk(), value)
@@ -68,15 +77,19 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
   )
 }
 
-/** The declared types whose content a digest reads by itself. */
+/** The declared types that the digest can look into by itself. Other declared types must be encoded first. */
 const walked = /\/(Option|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
 
-/** Whether a value has a part that only a transformation of the whole can turn into data. */
+/**
+ * Whether a value must be encoded by its Schema before it can be walked, because it has a part of a declared type that
+ * the digest can't look into.
+ */
 const needsEncoding = memoize((root: SchemaAST.AST): boolean => {
   const found = new Set([root])
   for (const ast of found) {
     const isOpaque = ast._tag === "Declaration" && structOf(ast) === undefined && !walked.test(representationOf(ast))
-    // Effect's own types have a codec, and so has a part with a transformation.
+    // An inner part needs no encoding of the whole if it can be encoded by itself. That is so for Effect's own types,
+    // and for a part with a transformation of its own.
     if (isOpaque && (ast === root || (ast.encoding === undefined && !representationOf(ast).startsWith("effect/"))))
       return true
     for (const part of typesIn(ast)) found.add(part)
@@ -92,7 +105,10 @@ const typesIn = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
   return ast._tag === "Declaration" ? ast.typeParameters : []
 }
 
-/** Finds the guide that describes a value directly. Encoding takes one step, so it is only for what can't be walked. */
+/**
+ * Returns a value and its guide in a form that can be walked. Resolves unions and suspended Schemas, and encodes values
+ * that can't be walked. Encoding can't pause, so it is used only for those.
+ */
 const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
   if (guide === undefined || (value === undefined && guide.encoding === undefined)) return [value, undefined]
   if (structOf(guide) !== undefined) return [value, guide]
@@ -113,9 +129,15 @@ export const isMap = (value: unknown): value is Iterable<readonly [unknown, unkn
 export const isSet = (value: unknown): value is Iterable<unknown> => value instanceof Set || HashSet.isHashSet(value)
 
 class Digester {
-  /** For a state without a Schema: the objects that were visited. They may have cycles. */
+  /**
+   * Only for a state without a Schema: all objects that were visited. Each is visited once, because the state may have
+   * cycles.
+   */
   private readonly seen: WeakSet<object> | undefined
-  /** For a state with a Schema: the undeclared objects around the present value. They may have cycles, too. */
+  /**
+   * The objects without a Schema that contain the present value. Undeclared fields may have cycles, too, and this
+   * detects them.
+   */
   private readonly around = new Set<object>()
 
   constructor(seen?: WeakSet<object>) {
@@ -217,7 +239,10 @@ export const finish = (steps: Digesting): number => {
 export const digestOf = (state: unknown, { ast }: Codec): Digesting =>
   new Digester().sum(ordered([state], () => ast, 0))
 
-/** For a state of `inChunks`. The order counts only where it is known to be the same on all nodes. */
+/**
+ * For a state of `inChunks`. The order of the elements counts only for an array or a `PersistentMap`, where it is known
+ * to be the same on all nodes.
+ */
 export const digestOfElements = (state: Iterable<unknown>, { ast }: Codec): Digesting => {
   const isOrdered = Array.isArray(state) || PersistentMap.is(state)
   return new Digester().sum(isOrdered ? ordered(state, () => ast, 0) : unordered(state, ast, 0))

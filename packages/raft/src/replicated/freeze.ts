@@ -1,6 +1,6 @@
 /**
- * Freezes the states of replicated objects, so that neither a command nor a reader can modify them. An attempt throws a
- * `TypeError`, the same on every node.
+ * Freezes the states of replicated objects, so that neither a command nor a reader can modify them. Code that tries to
+ * modify a state gets a `TypeError`, and does so on every node alike.
  */
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
@@ -71,6 +71,8 @@ const forEachPart = (object: object, earlier: unknown, visit: (part: unknown, ea
 const dataOf = (object: object, name: PropertyKey): unknown => Object.getOwnPropertyDescriptor(object, name)?.value
 
 /**
+ * How an object can be frozen.
+ * - "ordinary": the object and its content are frozen.
  * - "hidden": it has content that freezing does not protect.
  * - "effect": one of Effect's immutable types. It may cache results in its own fields, so only its content is frozen.
  * - "time": Effect's `DateTime`, which has no content.
@@ -92,16 +94,18 @@ const kindOfPrototype = (prototype: Parts): Kind => {
   const source = Object.hasOwn(prototype, "constructor") ? Function.prototype.toString.call(prototype.constructor) : ""
   const ids = Object.getOwnPropertyNames(prototype).filter((name) => name.startsWith("~effect/"))
   const inherited = kindOf(prototype)
-  // Built-in types keep their content inside the engine. A private field is read as `this.#name`.
+  // Built-in types keep their content inside the JavaScript engine, and private fields can't be frozen either. A class
+  // with private fields is recognized by `.#` in its source text.
   const isBuiltIn = /\{\s*\[native code\]\s*\}$/.test(source) && !(prototype instanceof Error)
   if (inherited === "hidden" || isBuiltIn || source.includes(".#") || ids.some((id) => id.includes("Mutable")))
     return "hidden"
-  // A subclass can reach the real methods by `super`.
+  // A subclass of `Map`, `Set` or `Date` could bypass the replaced methods (`freezeOne`) through `super`.
   if (prototype instanceof Map || prototype instanceof Set || prototype instanceof Date) return "hidden"
   if (ids.some((id) => id.startsWith("~effect/Schema"))) return "ordinary"
   if (Option.isOption(prototype) || Result.isResult(prototype)) return "ordinary"
   if (ids.some((id) => id.endsWith("/DateTime"))) return "time"
-  // The nodes of a `HashMap` have no id, and cache their hash.
+  // The inner nodes of Effect's `HashMap` have no type id, so they are recognized by `subtreeHash`. They cache their
+  // hash.
   return ids.length > 0 || "subtreeHash" in prototype ? "effect" : inherited
 }
 
@@ -116,7 +120,10 @@ const mapRefusals = refusals(["set", "delete", "clear", "getOrInsert", "getOrIns
 const setRefusals = refusals(["add", "delete", "clear"])
 const dateRefusals = refusals(Object.getOwnPropertyNames(Date.prototype).filter((name) => name.startsWith("set")))
 
-/** `Object.freeze` does not stop the methods of a `Map`, `Set` or `Date`, so they are replaced first. */
+/**
+ * Freezes one object, and returns whether that has worked. `Object.freeze` does not stop the methods of a `Map`, `Set`
+ * or `Date`, so these are first replaced by methods that throw.
+ */
 const freezeOne = (object: object): boolean => {
   const methods =
     object instanceof Map

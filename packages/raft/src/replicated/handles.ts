@@ -39,7 +39,10 @@ export interface ObjectsNode {
   readonly changes: (object: string) => Stream.Stream<unknown, RaftError>
 }
 
-/** Returns the handles for each mode. They have the names and types of `objects`. */
+/**
+ * Returns the handles for each `Mode`: `objects`, `all` and `bestEffort` of `Replicated`. Each has a handle for each of
+ * `objects`.
+ */
 export const handlesOf = (objects: Definitions, node: ObjectsNode): Readonly<Record<Mode, any>> => {
   const inMode = (mode: Mode) =>
     Record.map(objects, (definition, object) => ({

@@ -7,8 +7,8 @@
  * - A union reads a value as the first member that fits, which may be another one.
  * - A transformation may round or normalize.
  *
- * A field that a struct does not declare is no part of a payload. For a state, `Outline.ts` keeps it. `@weft/domain`
- * has the same check for stored values.
+ * A field that a struct does not declare is not checked here. A payload simply loses it, and for a state, `Outline.ts`
+ * preserves it. `@weft/domain` has the same check for stored values.
  */
 import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
@@ -21,8 +21,8 @@ type AST = SchemaAST.AST
 type Fields = Readonly<Record<PropertyKey, unknown>>
 
 /**
- * Whether some values of a Schema may not read back. Only those pay for the check, which makes encoding up to
- * five times as slow.
+ * Whether some values of a Schema may not read back as they were written. Only such Schemas get `checkReadBack`,
+ * because it makes encoding up to five times as slow.
  */
 export const mayLose = (ast: AST): boolean => {
   // The first transformation of a class only makes the instance.
@@ -59,8 +59,8 @@ const tagOf = (member: AST): unknown => {
 /**
  * Throws if `copy`, which was decoded from the bytes of `value`, differs from it.
  *
- * A transformation may change a payload on purpose, because all nodes get the result. It may not change a state,
- * because only the nodes that restore a snapshot would.
+ * A transformation may change a payload on purpose, because all nodes decode the same changed value. It must not change
+ * a state: only the nodes that restore a snapshot would get the changed value, and would then differ from the others.
  */
 export const checkReadBack = (what: "state" | "payload", root: AST, value: unknown, copy: unknown): void => {
   /** Returns the path to the first difference. */
@@ -126,7 +126,10 @@ const partsOf = (ast: AST, written: object, read: object): ReadonlyArray<Part> |
   return [length, ...before!.map((part, i): Part => [undefined, typeAt(i) ?? SchemaAST.unknown, part, after![i]])]
 }
 
-/** An instance of a class may have caches. So only the classes that define their equality are compared. */
+/**
+ * Compares two objects as a whole. An instance of a class may have caches that differ. So it is compared only if its
+ * class defines equality, and otherwise counts as kept.
+ */
 const isKept = (written: object, read: object): boolean => {
   if (isPlain(read) || Array.isArray(read)) return false
   const hasEquality = written instanceof Date || (Equal.isEqual(written) && !(written instanceof Error))

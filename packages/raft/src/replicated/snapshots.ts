@@ -44,12 +44,12 @@ const losslessCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
   }
 }
 
-/** Returns whether a Schema reads all of a chunk that a wider one has written. */
+/** Returns whether a Schema can decode a chunk from a newer, wider Schema without dropping anything. */
 export const readsAll = (schema: Codec, chunk: Uint8Array): boolean => {
   try {
     const { decode, encode } = uncheckedCodec(schema)
     const { bytes } = partsOf(chunk)
-    // Decoding skips unknown fields, so the value then has fewer bytes.
+    // Decoding skips unknown fields. If there were any, encoding the value again gives fewer bytes.
     return encode(decode(bytes)).length >= bytes.length
   } catch {
     return false
@@ -67,7 +67,10 @@ export const asOneChunk = <State>(schema: Codec<State>): SnapshotCodec<State> =>
   }
 }
 
-/** Splits elements and encodes them. Begins with small chunks, because elements may have any length. */
+/**
+ * Splits elements into chunks, and encodes each. The size of the elements is not known, so the first chunk has one
+ * element. Each further chunk has up to twice as many, within the limits above.
+ */
 export function* encodeChunks<A>(
   elements: Iterable<A>,
   encode: (chunk: ReadonlyArray<A>) => Uint8Array

@@ -20,7 +20,7 @@ export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
   /** The objects of the cluster by name. A release may add to them, change their checks, and leave out unused ones. */
   readonly objects: Objects
-  /** Commands of this node without a response, then `Busy`. Default 100,000. */
+  /** Most commands of this node that wait for a response. Further ones are refused with `Busy`. Default 100,000. */
   readonly maxOpenCommands?: number
   /** How often the nodes compare their states while these change, in milliseconds. Default 5,000. */
   readonly digestMillis?: number
@@ -32,7 +32,7 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
   readonly acceptRecomputedState?: boolean
 }
 
-/** When a command returns. These are the members of `Replicated`. */
+/** Says at which point a command returns. The fields of `Replicated` with these names describe each mode. */
 export type Mode = "objects" | "all" | "bestEffort"
 
 /** The most log entries of the mode `all` that wait at the same time. Each opens a connection to every voter. */

@@ -20,14 +20,17 @@ type Side = (ast: AST) => AST
 const decoded: Side = (ast) => ast
 const encoded: Side = (ast) => (ast.encoding === undefined ? ast : encoded(ast.encoding.at(-1)!.to))
 
-/** Looks through inner unions. */
+/** Returns the members of a union, including those of nested unions. For any other node, returns that node. */
 const alternativesOf = (member: AST, side: Side): ReadonlyArray<AST> => {
   const ast = side(member)
   if (ast._tag === "Suspend") return alternativesOf(ast.thunk(), side)
   return ast._tag === "Union" ? ast.types.flatMap((type) => alternativesOf(type, side)) : [ast]
 }
 
-/** No value is of two kinds. `undefined`: the node may accept values of any kind. */
+/**
+ * Returns a rough kind of a node, such as "string", so that nodes of different kinds never accept the same value.
+ * Returns `undefined` if the node may accept values of several kinds.
+ */
 const kindOf = (ast: AST): string | undefined => {
   switch (ast._tag) {
     case "Literal":
@@ -68,13 +71,17 @@ const areDisjoint = (a: AST, b: AST, side: Side): boolean => {
   return kind !== otherKind || [...tagsOf(a, side)].some(differs)
 }
 
-/** Whether a member without its checks could take a value from another one, in decoding or in encoding. */
+/**
+ * Whether the checks of the union's member at `at` must stay. They must if, without them, this member would accept
+ * values that belong to another member, in decoding or in encoding.
+ */
 const decides = (union: SchemaAST.Union, at: number): boolean =>
   [decoded, encoded].some((side) => {
     const own = alternativesOf(union.types[at]!, side)
     return union.types.some((type, other) => {
-      // An earlier member of the union is tried first, so this member can't take its values. But if both members
-      // contain the very same AST node, `SchemaBinary` must still see one node, so this member is not copied.
+      // An earlier member of the union is tried first, so this member can't take its values. There is one exception. If
+      // both members contain the very same AST node, `SchemaBinary` must still see one node there. Removing the checks
+      // would make a copy, so this member is left as it is.
       const isAhead = other < at && union.options?.mode !== "oneOf"
       const meets = (b: AST) => own.some((a) => (isAhead ? a === b : !areDisjoint(a, b, side)))
       return other !== at && alternativesOf(type, side).some(meets)
@@ -88,7 +95,7 @@ const checksOfLayout = (checks: ReadonlyArray<SchemaAST.Check<never>>): Readonly
     return check._tag === "FilterGroup" ? checksOfLayout(check.checks) : []
   })
 
-/** The fields of a node that have other nodes, without their checks. */
+/** Returns those properties of a node that contain other nodes, with the checks of these removed. */
 const partsOf = (ast: AST): object | undefined => {
   switch (ast._tag) {
     case "Arrays":
