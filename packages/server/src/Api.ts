@@ -56,23 +56,30 @@ export type { Declaration, Declarations } from "./collections/Kind.ts"
 
 type Served<A extends Declarations> = { readonly [N in keyof A]: NonNullable<A[N]["~handle"]> }
 
-/** Returns the server's record as it is. It compiles only if the record has all that is declared, with the same types. */
+/**
+ * Returns `collections` unchanged. Its purpose is the type check: it compiles only if the server's record has
+ * everything that `_api` declares, with the same types.
+ */
 export const implement = <A extends Declarations, C>(
   _api: A,
-  // Not a constraint of `C`, from which the compiler would infer the stores of the collections.
+  // The check is in this type and not in a constraint of `C`. The compiler would otherwise infer the stores of the
+  // collections from that constraint.
   collections: C & NoInfer<[C] extends [Served<A>] ? unknown : Served<A>>
 ): C => collections
 
 /** Makes the handles of a client. Every operation is a call over `Remote`, which `BrowserClient.layer` provides. Pure. */
 export const remote = <const A extends Declarations>(api: A): Client<A> =>
-  // Each kind makes the handle that its types name.
+  // The cast is right, because each kind of collection makes the handle that its type in `Client` describes.
   handlesOf(planOfDeclarations(api)) as Client<A>
 
-/** Declares a record of real collections. It works for every kind, but a bundle with them has the whole engine. */
+/**
+ * Makes the declarations for a record of real collections. That works for every kind, but a browser bundle that imports
+ * real collections contains the whole engine.
+ */
 export const of = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>
 ): { readonly [N in keyof C]: Declaration<C[N], undefined> } =>
-  // The same keys.
+  // The cast is right, because the result has the same keys as `collections`.
   Object.fromEntries(
     Object.entries(collections).map(([tag, handle]) => [tag, declaration(memberOf(tag, handle), undefined)])
   ) as { readonly [N in keyof C]: Declaration<C[N], undefined> }
@@ -135,7 +142,8 @@ const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
 })
 
 const storeOf = ({ storeName = "default" }: InStore): StoreKey<any> =>
-  // A client uses only the key, for its sessions. The real service would bring the engine.
+  // This is only a stand-in for the store's service. A client uses nothing but its `key`, to name its sessions.
+  // Importing the real service would bring the engine into the bundle.
   ({ key: `@weft/Store/${storeName}` }) as StoreKey<any>
 
 const collection = <H, O extends InStore>(

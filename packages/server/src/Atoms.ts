@@ -52,9 +52,10 @@ type Of<A extends Declarations, N extends keyof A> = SignatureOf<NonNullable<A[N
 type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] extends Kind ? N : never }[keyof A]
 
 /**
- * What a call will probably do to queries, by their names. A function gets the result of each open query of that name,
- * and its payload. For a query with pages, it gets all loaded entries. It must be pure, because it runs again for each
- * new result.
+ * Says what a call will probably do to the results of queries, so that the page can show that at once. It has a
+ * function for each affected query, under the query's name. That function is called for each open query of this name,
+ * with its result and its payload, and returns the result to show. For a query with pages, it gets all loaded entries.
+ * It must be pure, because it runs again for each new result.
  */
 export type Optimistic<A extends Declarations> = {
   readonly [N in Names<A, "query" | "pages">]?: (
@@ -75,7 +76,10 @@ export interface Pages<Entries> {
  * call has its own outcome.
  */
 export interface Mutation<P, A, E> extends Atom.Writable<AsyncResult<A, E>, P> {
-  /** Has a function that makes a call, and returns its own outcome: `const create = useAtomValue(add.promise)`. */
+  /**
+   * An atom whose value is a function that makes a call, and returns that call's own outcome:
+   * `const create = useAtomValue(add.promise)`.
+   */
   readonly promise: Atom.Atom<(payload: P) => Promise<A>>
   /** Like `promise`, with typed errors. It never rejects. */
   readonly promiseExit: Atom.Atom<(payload: P) => Promise<Exit<A, E>>>
@@ -108,9 +112,9 @@ export interface Atoms<A extends Declarations> {
   /**
    * Makes an atom that calls a function with each payload that you write to it. Make it once, outside of components.
    *
-   * The queries show the `optimistic` update at once. It ends in the same step in which they get the real change, or when
-   * the call fails. Neither a later call nor an unmount interrupts a call. The calls of all mutations take effect in the
-   * order in which the page has made them, and wait out outages and overload.
+   * The queries show the `optimistic` update at once. The update is removed in the same step in which they get the real
+   * change, or when the call fails. Neither a later call nor an unmount interrupts a call. The calls of all mutations
+   * take effect in the order in which the page has made them, and wait out outages and overload.
    *
    * - Errors: those of the function. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if a call was sent, and no
    *   response has come for a day.
@@ -155,12 +159,15 @@ export const make = <const A extends Declarations>(
   const layer = isOnServer
     ? Layer.effectContext<Remote, never, never>(Effect.never)
     : BrowserClient.layer(api, url, options)
-  // After a refresh, the old connection may still be closing. A Layer that is not fresh could be shared with it.
+  // After a refresh of this atom, the old connection may still be closing. Without `Layer.fresh`, the new runtime could
+  // reuse that connection.
   const runtime = Atom.runtime(Layer.fresh(layer))
   const view = viewOf(runtime)
   const handles: Readonly<Record<PropertyKey, any>> = eagerHandlesOf(planOfDeclarations(api))
   type Key = readonly [name: PropertyKey, payload: any, encoded: string]
-  // A family compares by `Equal.equals`, which sees neither the order of a record nor private fields. The server does.
+  // The key of an atom includes the encoded payload. `Atom.family` compares keys by `Equal.equals`, which ignores the
+  // order of a record's keys and private fields. The server may see these differences, so such payloads need separate
+  // atoms.
   const keyOf = (name: PropertyKey, payload: unknown): Key => [name, copyOf(payload), handles[name].with(payload).key]
   const queries = Atom.family(([name, payload]: Key) =>
     view
@@ -185,6 +192,6 @@ export const make = <const A extends Declarations>(
     connection: Atom.withServerValue(connection, () => "connecting" as const),
     runtime
   }
-  // Each name has the handle that its declaration describes.
+  // The cast is right, because each name has the handle that its declaration describes.
   return atoms as unknown as Atoms<A>
 }

@@ -44,12 +44,13 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
   /**
    * What `authenticate` has returned for the caller of a function or a query. Fails with `Unauthenticated` for any other caller.
    *
-   * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
-   *   Ask in its `authorize` to avoid that.
+   * - Cost: no read. But a live query whose `run` uses it runs once for each client, instead of once for all. To avoid
+   *   that, use it in the query's `authorize`.
    */
   readonly identity: Effect.Effect<I, StoreError>
   /**
-   * Runs functions and queries for a user, as in a test. It does not look at the expiry.
+   * Runs calls of functions and queries as if this user had made them, for example in a test. The expiry of the
+   * identity is ignored.
    *
    * - Cost: that of the call. `authenticate` does not run.
    */
@@ -71,7 +72,8 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
  * - Cost: one run of `authenticate` for each connection. The rights that it gives cost no read of the store.
  */
 export const make = <I extends Identity, R = never>({ authenticate, rights }: Options<I, R>): Login<I, R> => {
-  // A token may name a role such as `constructor`.
+  // A `Map` is used because role names come from the login. In a plain object, a role named `constructor` would find an
+  // inherited property.
   const roles = new Map(Object.entries(rights.roles ?? {}))
   const login: Implementation<R> = {
     authenticate,
@@ -86,7 +88,8 @@ export const make = <I extends Identity, R = never>({ authenticate, rights }: Op
   return {
     "~login": login,
     identity: Effect.flatMap(visibleCaller, (caller) =>
-      // Only this login's `authenticate` and `as` make its callers, so the identity has its type.
+      // The cast is right: a caller of this login comes only from its own `authenticate` or `as`, so the identity is an
+      // `I`.
       caller._tag === "EndUser" && caller.login === login && caller.identity !== undefined
         ? Effect.succeed(caller.identity as I)
         : noUser

@@ -102,7 +102,7 @@ const routes = HttpRouter.use(
   Effect.fnUntraced(function* (router) {
     const writeProblems = yield* watchWrites
     const health = yield* healthOf(writeProblems)
-    // A server whose store only reads is ready, so this tries no write.
+    // A server whose store refuses writes can still serve reads, and counts as ready. So this check tries no write.
     const readiness = yield* healthOf(Effect.succeed([]))
     const spans = yield* Spans
     const measure = Effect.all([yield* jobGauges, yield* problemGauges(writeProblems)], {
@@ -128,7 +128,7 @@ const routes = HttpRouter.use(
     yield* router.add(
       "GET",
       "/metrics",
-      // Asking for the health brings the metrics of the cluster up to date.
+      // `readiness` is run only for its side effect: checking the health updates the metrics of the cluster.
       Effect.map(Effect.andThen(readiness, metricsWithoutKeys(measure)), (text) =>
         HttpServerResponse.text(text, { contentType: "text/plain; version=0.0.4; charset=utf-8" })
       )

@@ -51,8 +51,8 @@ export interface Options extends LoginOptions {
   /** Lets nobody change anything here, not even an administrator. */
   readonly readOnly?: boolean | undefined
   /**
-   * Collections of this store, as your application has made them. With its own handle, an edit of a map runs your checks,
-   * indexes and migrations. Without it, the page refuses edits that need them.
+   * Handles of this store's collections, as your application has made them. If the page has your handle of a map, an
+   * edit runs your checks, indexes and migrations. Without the handle, the page refuses edits that need them.
    */
   readonly collections?: Iterable<object> | undefined
   /** The file of the store, if it is on this machine. Then the page warns when its disk is nearly full. */
@@ -90,7 +90,8 @@ const serversOf = Effect.fnUntraced(function* (
     const store = yield* storeOn(
       identity === undefined ? recorded : withRights(withOwnIds(recorded, identity), own, identity)
     )
-    // The application may know this store by another name.
+    // The application's handles may ask for this store under another service name (`Store.named`), so it is provided
+    // under those names, too.
     const stores = given.reduce(
       (all, { base }) => Context.add(all, base.store, store),
       Context.add(handles, Store, store)

@@ -1,6 +1,7 @@
 /**
- * Keeps a list with "load more" live, without a gap or a double entry between its pages. Each page is a live query.
- * As soon as a page has loaded, the list fixes its end, so a new entry can't push an old one out.
+ * Keeps a list with "load more" live, without a gap or a double entry between its pages. Each page is a live query. A
+ * page first asks for a number of entries. As soon as it has loaded, the list asks for the same page by its start and
+ * end cursors instead, its *span*. So a new entry makes a page longer, and can't push an old entry out of it.
  *
  * ```ts
  * const feed = ServerQuery.make("feed", {
@@ -61,19 +62,25 @@ interface State {
   readonly coming: ReadonlyArray<Span> | undefined
   /** The most entries that each shown span has had. */
   readonly peaks: ReadonlyMap<Span, number>
-  /** How far the last `loadMore` is. `wanted`: no span is planned for it yet. `coming`: its span is in `coming`. */
+  /**
+   * The progress of the last `loadMore`. `wanted`: no span is planned for the new page yet. `coming`: its span is in
+   * `coming`.
+   */
   readonly more: "done" | "wanted" | "coming"
-  /** The pages that the user has asked for. */
+  /** How many pages the user has asked for. */
   readonly loads: number
 }
 
 /**
- * A list that stays open on a busy feed would get more pages for ever. So it has at most so many pages more than the user
- * has asked for, and then drops its last ones.
+ * Pages that grow are split, so a list that stays open on a busy feed would get more pages for ever. It may have at
+ * most this many pages more than the user has asked for. Beyond that, it drops its last ones.
  */
 const maxExtraPages = 50
 
-/** The `untilCursor` of a page that reaches the end of its range. So a complete list stays complete. */
+/**
+ * The `untilCursor` of a page that reaches the end of its range. Such a page also gets the entries that are added at
+ * the end later, so a complete list stays complete.
+ */
 const endOfRange = "end"
 
 const firstSpans: ReadonlyArray<Span> = [{}]
@@ -101,8 +108,9 @@ const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<
       const { entries, next = endOfRange, splitAt } = pages[i]!
       const { untilCursor = next } = span
       const isLast = i === shown.length - 1
-      // A page that has lost most of its entries joins the next one. A page that was always short may have entries that its
-      // query filters out. The joined page could then be split and joined again for ever, so such a page stays.
+      // A page that has lost more than half of its entries is joined with the next one, by dropping its end. This
+      // compares with the page's own peak, and not with a fixed size. A page may always have been short because its
+      // query filters out entries. If it were joined, the result could be split and joined again for ever.
       if (!isLast && next === untilCursor && entries.length < peaks.get(span)! / 2) return []
       const isExtended = isLast && more === "wanted" && untilCursor !== endOfRange
       const ends = [...new Set([splitAt ?? next, untilCursor])]
@@ -159,7 +167,9 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
       found === undefined || (found.next ?? endOfRange) !== (span.untilCursor ?? state.coming?.at(-1)?.untilCursor)
     if (hasGap) break
   }
-  // A feed that outgrows its pages all the time would never show anything new. It soon has too many of them.
+  // While there is a gap, the list keeps showing its earlier entries. But on a feed that outgrows its pages all the
+  // time, it would then never show anything new. Such a list soon reaches the limit of pages, and from then on shows
+  // the entries up to the gap.
   const isHeld = hasGap && state.shown.length < state.loads + maxExtraPages
   const entries = isHeld
     ? list.entries

@@ -137,7 +137,7 @@ const connect = ({
     Effect.gen(function* () {
       yield* checkFailover(failoverMillis)
       const { isSecure, isWebSocket, servers, token: inUrl } = yield* parseAddress(url)
-      // Whoever gives `tls` expects encryption.
+      // A caller who gives `tls` expects encryption, so an address without it is refused.
       if (!isSecure && tls !== undefined) {
         const scheme = isWebSocket ? "ws" : "weft"
         return yield* invalidAddress(`The option tls was given, but ${scheme}:// does not encrypt`, `Use ${scheme}s://`)

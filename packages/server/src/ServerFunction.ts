@@ -42,14 +42,14 @@ type BoundErrors<Retry, Timeout> =
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
  * directly, also within a transaction.
  *
- * `run` commits once for each call, even if the client retries the call at another server. If it waits by `Tx.retry`,
- * give it a `timeout` below the client's. After the client's, the caller gets `CommitUnknown`. A caller that gives an
- * `idempotencyKey` can then call again.
+ * `run` commits once for each call, even if the client retries the call at another server. If `run` waits by
+ * `Tx.retry`, give the function a `timeout` that is shorter than the client's. If the client's timeout ends first, the
+ * caller gets `CommitUnknown`. A caller that has given an `idempotencyKey` can then safely call again.
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
  *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
- *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Without that, `LimitExceeded` if one run
- *   of the body takes 20 seconds (`maxBodyMillis`). Nothing was written then.
+ *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Without `timeout`, `LimitExceeded` if
+ *   one run of the body takes 20 seconds (`maxBodyMillis`). Nothing was written then.
  * - Conflicts: writers of what `run` reads. Then it runs again on the server.
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
@@ -128,7 +128,7 @@ export const withRun = <A, B, R, C, X>(
   step: (run: Run<B, R, C>) => Effect.Effect<X, JobLost | StoreError, NoInfer<R>>
 ): Effect.Effect<X, JobLost | StoreError, R> =>
   Effect.flatMap(visibleCaller, ({ user }) =>
-    // `DJobs.make` has made it.
+    // The cast is right, because `DJobs.make` has made this handle.
     (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
       Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, sessionId(user, session))),
       Effect.catchIf(hasNoSession, () => Effect.succeedNone),

@@ -40,20 +40,24 @@ export interface Options<
    * Decides whether the caller may have the result, at the same version of the store. Return `true` to admit the caller.
    * Return `false` for `Denied`, or fail with the declared `error`. It may only read.
    *
-   * Ask for the identity here instead of in `run`, and all admitted readers share one run. For a live query, it runs for
-   * each reader, and again only when something that it has read changes.
+   * Check the caller's identity here instead of in `run`. Then all admitted clients share one execution of `run`. For a
+   * live query, `authorize` runs once for each client, and again only when something that it has read changes.
    */
   readonly authorize?:
     | ((payload: NoInfer<Schema.Struct.Type<F>>) => Effect.Effect<boolean, NoInfer<ES["Type"]> | StoreError, RA>)
     | undefined
   /**
-   * How long a live result lasts without a commit, at least 100 ms. Set it if the query reads `Date.now()`, or anything
-   * else outside the store. Default: 10 seconds if it has read Effect's `Clock`, and else no limit. It holds for `authorize`, too.
+   * After this time, a live query runs again even if no commit has changed its reads. At least 100 ms. Set it if the
+   * query reads `Date.now()`, or anything else outside the store. Default: 10 seconds if the query has read Effect's
+   * `Clock`, and else no limit. The same applies to `authorize`.
    */
   readonly lifetime?: Duration.Input | undefined
 }
 
-/** Code without types may return an `Option`, or nothing. So only `true` admits. */
+/**
+ * Admits the caller only if `authorize` has returned exactly `true`. Code without types might return something else by
+ * mistake, such as an `Option`, which is always truthy.
+ */
 const requireTrue = (name: string, verdict: unknown): Effect.Effect<void, StoreError> => {
   if (verdict === true) return Effect.void
   const message = `The query ${JSON.stringify(name)} does not authorize this caller for this payload. It gives no result. Ask for access to the data`

@@ -74,8 +74,9 @@ export interface Options extends ListenOptions, WorkLimits {
   /** Streams of changes that each connection may have open. Default 1,024. */
   readonly maxSubscriptions?: number | undefined
   /**
-   * Time in which clients go on at another server after this one has failed or lost its store, in milliseconds. Clients
-   * take it over, and derive their leases from it. From 200 to 120,000. Default: that of the store, or 2,000.
+   * Within this time, clients switch to another server after this one has failed or lost its store, in milliseconds.
+   * Clients learn this value from the server, and derive their leases from it. From 200 to 120,000. Default: that of
+   * the store, or 2,000.
    */
   readonly failoverMillis?: number | undefined
   /** Records a span for each call. This takes up to half of the server's speed. */
@@ -105,8 +106,9 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
 export interface OptionsWithCollections<R = never> extends Options, MemoryLimits, WebSocketOptions, LoginOptions<R> {
   /**
    * Also offers the whole store to every client, as `layer` does. Without tokens, whoever connects can then read and
-   * change all collections, also from a web page. Users still need their rights, and end users never reach it. Default: only an administrator's token
-   * or certificate reaches more than the record.
+   * change all collections, also from a web page. Users still need their rights, and end users never get the whole
+   * store. By default, only a client with an administrator's token or certificate can use more than the record of
+   * collections.
    */
   readonly rawStore?: boolean | undefined
 }
@@ -198,8 +200,8 @@ const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unk
   options: MountOptions<unknown>
 ) {
   const { accepting, server } = makeMount(options.path)
-  // A mounted server does not know its address. With a host that is no loopback address, the checks of tokens treat it
-  // as open to a network, and their messages name it so.
+  // A mounted server does not know the address that it listens on. So it gets a placeholder as its `host`. That is no
+  // loopback address, so the checks of tokens treat the server as open to a network, and their messages show this text.
   const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
   yield* Effect.provideService(serveRecord<C>(collections, mounted), Backend, (yield* Store).engine.backend)
   return yield* accepting
@@ -228,7 +230,7 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
   const server = yield* accept(options, options)
   const storeOfCaller = Effect.flatMap(currentCaller, ({ user }) => storeOf(user))
   yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
-    // The handlers are those of the two groups.
+    // The cast is right, because these are the handlers of the two merged groups.
     handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,
     wrapProtocol: (protocol) => withVersionNotices(protocol, version, () => storeMillis(backend.capabilities, clock)),
@@ -286,13 +288,14 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   const backend = yield* Backend
   const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
-  // The server cleans up after users whose sessions have ended. That changes their collections, so with `audit`, the
-  // log must have these commits, too.
+  // The server's own `Store`. With it, the server cleans up after users whose sessions have ended. That changes their
+  // collections, so with `audit`, these commits must be recorded, too.
   const own = audit === true ? yield* audited : backend
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
-  // The `Store` of an end user closes when it has left, and can't clean up after that user.
+  // The server does the cleanup for users. An end user's `Store` closes when that user has left, and so can't do it.
   if ((admin ?? users ?? login) !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
-  // The processes of users may not read the history, so they can't add their reports to it.
+  // Processes write reports, which are rolled up into a history. The processes of users may not read that history, so
+  // the server does the roll-up for them.
   if (users !== undefined)
     yield* Effect.forkScoped(Effect.schedule(Effect.ignore(rollUpReports(store.engine)), Schedule.spaced("1 minute")))
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined

@@ -48,7 +48,7 @@ type EntryResponse = Effect.Effect<Uint8Array, RaftError>
 interface Session {
   readonly id: number
   nextSequence: number
-  /**  */
+  /** Entries without a response, oldest first. */
   readonly openSequences: Set<number>
 }
 

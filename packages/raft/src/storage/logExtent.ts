@@ -69,7 +69,8 @@ export const workRefusal = (works: ReadonlyArray<PersistWork>, limits: StorageLi
   for (const { entries, hardState } of works) {
     for (const { data, index, kind } of entries) {
       if (kind === "corrupted") return refuse("placeholders of corrupted entries are not stored", `index ${index}`)
-      // The core limits a configuration by its members and the length of their names.
+      // A configuration is exempt from the limit. The core bounds its size already, by `maxMembers` and the length of
+      // names.
       if (data.length > limits.maxEntryBytes && kind !== "configuration") {
         return { _tag: "TooLarge", limit: "maxEntryBytes", bytes: data.length, maxBytes: limits.maxEntryBytes }
       }

@@ -69,8 +69,8 @@ export const restoredFrom = (image: Image): Restored => ({
 })
 
 /**
- * Does what most works consist of: appends entries after the last one. Returns false, and changes nothing, if the work
- * needs `applyWork`.
+ * The fast path for the usual work, which only appends entries after the last one. Returns false, and changes nothing,
+ * if the work needs `applyWork`.
  */
 export const appendWork = (image: Image, { compactTo, entries, hardState, truncateFrom }: PersistWork): boolean => {
   const { extent, offset } = image

@@ -1,7 +1,7 @@
 /**
  * The commands that a node sends to the thread that writes its log to SQLite (`sqliteEngine.ts`), and the replies. They
- * are plain data. The node encodes the entries, so their checksums also cover the way between the threads, and buffers
- * are moved instead of copied.
+ * are plain data. The node encodes the entries before it sends them. So their checksums also protect them on the way
+ * between the threads, and their buffers can be moved to the other thread instead of copied.
  */
 import type { IndexRange, Entry, HardState, Index, Install, PersistWork, SnapshotMeta, Term } from "../core/Types.ts"
 import type { EntriesRead, ChunkRequest, Stage } from "../LogStorage.ts"

@@ -18,7 +18,7 @@ import { currentStage, Failure, failureOf, type Mark } from "./sqliteFile.ts"
 import { type OpenedLog, openLog } from "./sqliteOpen.ts"
 import type { DatabasePort, FilePorts, StatementPort } from "./sqlitePorts.ts"
 
-/** Rows of compacted data that one write deletes. A small number, so that no write waits long. */
+/** Most obsolete rows of each kind that one write deletes. The numbers are small, so that no write waits long. */
 const maxDeletedBatches = 64
 const maxDeletedChunks = 4
 /** Size of the write-ahead log in bytes at which it is copied into the file. Each copy takes some milliseconds. */
@@ -190,8 +190,10 @@ export class SqliteEngine {
   }
 
   /**
-   * Deletes all entries from `from` on. If that splits a batch, writes the rest of it as a new row. The head lists the
-   * latest truncations. If the file loses its newest writes, the list in the mark shows from where on entries are lost.
+   * Deletes all entries from `from` on. If `from` is inside a batch, the entries before it are written as a new row.
+   *
+   * The truncation is also added to a list in the head, and so reaches the mark. If the file later turns out to have
+   * lost its newest writes, that list shows from which index on its entries can't be trusted.
    */
   private truncate(from: Types.Index): void {
     this.statement(sql.deleteFrom).run(from)
@@ -215,7 +217,8 @@ export class SqliteEngine {
     for (const row of rows) {
       const first = Number(row["first"])
       const decoded = decodeBatch(row["body"] as Uint8Array, first)
-      // Keep an unreadable batch that begins earlier. The entries between it and `from` are still reported as corrupted.
+      // Leave a batch alone that begins before `from`, if it also ends before `from` or is unreadable. The entries of
+      // an unreadable one are still reported as corrupted.
       if (first < from && (decoded === undefined || first + decoded.count <= from)) continue
       this.statement(sql.deleteOne).run(first)
       for (const entry of decoded?.entries ?? []) if (entry !== undefined) intact.set(entry.index, entry)
@@ -256,7 +259,8 @@ export class SqliteEngine {
     const seq = this.head.seq + 1
     this.updateHead({ seq, first, last, corrupted, tail: last < first ? null : this.head.tail })
     this.statement(sql.head).run(encodeChecked("head", this.head))
-    // What decides whether this node may vote has a second copy. See `HardState`.
+    // Term, vote and `recoverTo` decide whether this node may vote. So they have a second copy, in case the head is
+    // corrupted.
     const { recoverTo, term, vote } = this.head.hardState
     if (term !== before.term || vote !== before.vote || recoverTo !== before.recoverTo) {
       this.statement(sql.headCopy).run(encodeChecked("headCopy", this.head))
@@ -283,7 +287,8 @@ export class SqliteEngine {
       staged = { row, meta, length: 0 }
     }
     if (data.length > 0) this.statement(sql.chunk).run(staged.row, offset, data.length, crc, data)
-    // Otherwise, a node that makes large snapshots and writes little else would fill its disk with old ones.
+    // Delete obsolete rows here, too. Otherwise a node that makes large snapshots and writes little else would fill its
+    // disk with old ones.
     this.deleteObsolete()
     this.database.exec("COMMIT")
     this.database.exec("PRAGMA synchronous = FULL")
@@ -331,8 +336,9 @@ export class SqliteEngine {
   }
 
   /**
-   * Reads back and verifies all received chunks, so that only a readable snapshot is installed. For a snapshot made
-   * here their length is enough: a leader cannot wait while gigabytes are read.
+   * Checks that a snapshot is complete before it becomes the current one. The chunks of a received snapshot are read
+   * back and verified, so that only a readable snapshot is installed. For a snapshot that this node has made, only the
+   * length is checked, because a leader's writes can't wait while gigabytes are read.
    */
   private verifyChunks(stage: Stage, meta: Types.SnapshotMeta): StagedRow {
     const staged = this.staged[stage]

@@ -61,7 +61,8 @@ export const sqliteCode = (error: unknown): number =>
 export const isCorrupt = (error: unknown): boolean => [11, 26].includes(sqliteCode(error) & 0xff)
 
 /**
- * True if the tables are defined as this version of Weft creates them. Anything else is corruption, not another schema.
+ * True if the tables are defined as this version of Weft creates them. The file's header has named this format, so any
+ * difference is corruption.
  */
 export const hasSchema = (database: DatabasePort): boolean => {
   const rows = database.prepare("SELECT sql FROM sqlite_schema ORDER BY rowid").all()
@@ -117,7 +118,8 @@ export const checkHeader = (file: string): "missing" | "ours" => {
 export const createFile = (ports: FilePorts, file: string, fill: (database: DatabasePort) => void): string => {
   const fresh = `${file}.new`
   for (const leftover of [fresh, `${fresh}-journal`, `${fresh}-wal`]) fs.rmSync(leftover, { force: true })
-  // SQLite would let every account read a new file. It gives the files beside it the same mode.
+  // Create the file before SQLite does, because SQLite would let every account read it. A replacement keeps the mode of
+  // the old file. SQLite gives its write-ahead log the same mode.
   const mode = (fs.statSync(file, { throwIfNoEntry: false })?.mode ?? 0o600) & 0o777
   fs.writeFileSync(fresh, "", { mode })
   const database = ports.openDatabase(fresh)

@@ -77,9 +77,9 @@ const rebuild = (ports: FilePorts, file: string, old: DatabasePort, found: Scann
   old.close()
   const kept = `${file}.corrupted-${found.head.seq}`
   fs.copyFileSync(file, kept, fs.constants.COPYFILE_FICLONE)
-  // `close` normally removes this file. If it stayed, SQLite would replay it into the new file. If the process ends
-  // between the two renames, the mark shows at the next opening that writes are missing, and they are reported as
-  // corrupted.
+  // `close` normally removes the write-ahead log. If it is still there, move it away, or SQLite would replay it into
+  // the new file. The process may end between this rename and `replaceFile`. The mark then shows at the next opening
+  // that writes are missing, and they are reported as corrupted.
   if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${kept}-wal`)
   replaceFile(fresh, file)
   return openDatabase(ports, file)

@@ -122,7 +122,7 @@ const readNextBatches = (
   direction: 1 | -1
 ): { readonly batches: ReadonlyArray<StoredBatch>; readonly ended: "more" | "end" | "corruption" } => {
   for (let limit = rowsAtOnce; limit >= 1; limit = limit >>> 1) {
-    // A number in the text, because SQLite compiles a statement with `LIMIT ?` again for each call.
+    // The limit is written into the SQL text. With `LIMIT ?`, SQLite would compile the statement again for each call.
     const rows = reader.rows(`${sql} LIMIT ${limit}`, from)
     if (rows === undefined) continue
     const batches = batchesOf(rows)
@@ -205,7 +205,8 @@ export const scan = (database: DatabasePort): ScannedLog => {
     const snapshot = readSnapshot(reader, Number(row["id"]), String(row["stage"]), bytesOf(row, "body"))
     return snapshot === undefined ? [] : [snapshot]
   })
-  // The copy of the head may be older than the snapshot.
+  // The copy of the head is not rewritten for each snapshot, so it may name an old one. If only the copy was readable,
+  // take the current snapshot from its table.
   const newest = rebuilt ? found.find(({ stage }) => stage === currentStage) : undefined
   const head = newest === undefined ? stored : { ...stored, snapshot: { row: newest.row, index: newest.meta.index } }
   const { corrupted, entries, first, last } = readEntries(reader, head, rebuilt)

@@ -34,7 +34,8 @@ export class CommandRunner {
   run(command: Command): { readonly failure: FailureReason | undefined; readonly value: CommandResult } {
     if (this.failed !== undefined) return { failure: this.failed, value: undefined }
     try {
-      // Never close a failed log: that would write to a disk that cannot be trusted.
+      // After a final failure, not even `close` gets here. That is on purpose: closing would write to a disk that
+      // cannot be trusted.
       if (command.op === "close") this.engine.close()
       else return { failure: undefined, value: this.runOpen(command) }
       return { failure: undefined, value: undefined }
@@ -44,9 +45,10 @@ export class CommandRunner {
   }
 
   /**
-   * If a command meets a page that SQLite cannot read, opens the log again. That copies everything readable into a new
-   * file. In the old one, the node could not even replace the corrupted entries, because SQLite reads a page to change it.
-   * A write that has failed has changed nothing, because it is a transaction.
+   * Runs a command. If it meets a page that SQLite cannot read, opens the log again and repeats the command. Opening
+   * copies everything readable into a new file. In the old file, the node could not even replace the corrupted entries,
+   * because SQLite must read a page to change it. Repeating is safe, because each write is a transaction, and a failed
+   * one has changed nothing.
    */
   private runOpen(command: Exclude<Command, { op: "close" }>): CommandResult {
     try {
@@ -139,7 +141,8 @@ export const openInWorker = (file: string): Promise<LogThread> =>
           if (reply.ok) answer(undefined, reply.value)
           else answer(reply.reason, undefined)
         }
-        // A failed log is never closed, so its thread does not end by itself. The process must be able to.
+        // A failed log is never closed, so its thread does not end by itself. `unref` keeps that thread from holding
+        // the process alive.
         if (hasFailed && answers.length === 0) worker.unref()
       })
       decodeAll(hello.entries, (entries) => resolve({ restored: { ...hello.restored, entries }, submit }))

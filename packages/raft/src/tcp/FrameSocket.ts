@@ -10,10 +10,10 @@ import { describeSocketError } from "./security.ts"
 
 const keepAliveMillis = 1000
 
-/** A connection is dead if nothing has arrived for this number of keep-alives. */
+/** A connection counts as dead if nothing has arrived for more than this many intervals of `keepAliveMillis`. */
 const maxSilence = 3
 
-/** Up to this size, one buffer is cheaper than a write of many. */
+/** Up to this many bytes, the queued frames are copied into one buffer, which is cheaper than writing many. */
 const maxJoinedBytes = 64 * 1024
 
 export interface FrameListener {
@@ -29,7 +29,7 @@ export class FrameSocket {
   private readonly keepAliveTimer: NodeJS.Timeout
   private queue: Array<Uint8Array> = []
   private queuedBytes = 0
-  /** Keep-alives since something has arrived. */
+  /** How many intervals of `keepAliveMillis` have passed since something has arrived. */
   private silence = 0
   /** The handshake is complete. */
   private isTrusted = false
@@ -58,7 +58,8 @@ export class FrameSocket {
   }
 
   private read(chunk: Buffer): void {
-    // Before the handshake, single bytes do not keep a connection open.
+    // Before the handshake is complete, arriving bytes don't reset the timer. Otherwise a stranger could keep a
+    // connection open by sending one byte at a time.
     if (this.isTrusted) this.silence = 0
     try {
       this.reader.push(chunk)
@@ -81,8 +82,8 @@ export class FrameSocket {
   }
 
   /**
-   * Queues a frame until `flush`. `payload`: see `closeFrame`. Returns false if more than `maxQueueBytes` would wait. One
-   * frame always fits.
+   * Queues a frame until `flush`. `payload` must begin with room for the frame's header, which `closeFrame` fills in.
+   * Returns false if more than `maxQueueBytes` would wait. If nothing waits, a frame of any size is accepted.
    */
   send(payload: ReadonlyArray<Uint8Array>, maxQueueBytes = Infinity): boolean {
     const waiting = this.queuedBytes + this.socket.writableLength

@@ -12,7 +12,10 @@ import type { Purpose } from "./handshake.ts"
 const firstBackoffMillis = 50
 const maxBackoffMillis = 5000
 
-/** Attempts after which a warning is logged, about 2 s. The nodes of a cluster do not start at the same moment. */
+/**
+ * A warning is logged only after this many failed attempts, about 2 s, because the nodes of a cluster do not start at
+ * the same moment.
+ */
 const failuresToReport = 5
 
 export interface ConnectionListener {
@@ -88,8 +91,9 @@ class ReconnectingSocket {
 }
 
 /**
- * Messages with entries or snapshots can be long. The others must not wait for them, with two exceptions. The reply to a
- * forwarded command shares a write with the append that has the command. A commit index is useless before its entries.
+ * Whether a message takes the data connection. Messages with entries or snapshots can be long, and the others should
+ * not wait behind them. Two short kinds take it anyway. `ForwardReply` then shares a write with the append that has the
+ * forwarded command. `Commit` would be useless if it overtook the entries that it commits.
  */
 const hasData = ({ _tag }: Message): boolean =>
   _tag === "Append" ||
@@ -114,7 +118,7 @@ export class Peer {
   private readonly options: PeerOptions
   private readonly control: ReconnectingSocket
   private readonly data: ReconnectingSocket
-  /** False after this node was removed from the cluster. A lost connection is then not opened again. */
+  /** False once the other node was removed from the cluster. A lost connection to it is then not opened again. */
   isMember = true
 
   constructor(options: PeerOptions) {
@@ -153,7 +157,8 @@ export class Peer {
   /** Returns false if the message cannot be sent now, because there is no connection or too much is waiting. */
   send(message: Message): boolean {
     // A follower forwards commands as soon as it has heard a heartbeat, perhaps before the leader's data connection to
-    // it is ready. A lost reply is never sent again, so the reply then takes the control connection.
+    // it is ready. A `ForwardReply` that can't be sent is never sent again, so in that case it takes the control
+    // connection.
     const isDiverted = message._tag === "ForwardReply" && !this.data.isReady
     const connection = hasData(message) && !isDiverted ? this.data : this.control
     if (!connection.isReady) return false

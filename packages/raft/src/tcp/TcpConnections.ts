@@ -30,8 +30,9 @@ export class TcpConnections implements Connections {
   private readonly options: TcpOptions
   private readonly peers = new Map<NodeId, Peer>()
   /**
-   * Connections from other nodes, through which their appends arrive and the replies go back. A reply on the same
-   * connection carries TCP's acknowledgement of the append. Otherwise that takes a packet of its own.
+   * The data connections that other nodes have opened to this one. Their appends arrive there, and the replies go back
+   * the same way. TCP can then put its acknowledgement of the append into the packet of the reply, instead of sending a
+   * packet of its own.
    */
   private readonly replyConnections = new Map<NodeId, { readonly connection: FrameSocket; readonly runId: number }>()
 
@@ -45,7 +46,8 @@ export class TcpConnections implements Connections {
     const { id } = this.options.endpoint
     for (const [peerId, peerAddresses] of Object.entries(addresses)) {
       const known = this.peers.get(peerId)
-      // The lost connections of a removed node were not opened again, so one that returns gets new ones.
+      // Keep a `Peer` only if it is still a member at the same addresses. That of a removed node no longer reconnects,
+      // so a node that returns needs a new one.
       if (peerId === id || (known?.isMember === true && known.addresses.join() === peerAddresses.join())) continue
       known?.end()
       this.peers.set(peerId, this.makePeer(peerId, peerAddresses))

@@ -1,6 +1,7 @@
 /**
  * Bounds the connections of a port that have not authenticated yet, in number and in time. They must not keep the real
- * clients out. So a new connection is never refused: the oldest one of the address with the most is closed instead.
+ * clients out. So a new connection is never refused. At the limit, this finds the remote address with the most
+ * unauthenticated connections, and closes the oldest of these.
  * Both `TcpTransport` and the ports of a Weft server use this.
  */
 import type { Socket } from "node:net"
@@ -25,15 +26,18 @@ const maxTimerMillis = 2 ** 31 - 1
 type Name = string | Socket
 
 /**
- * With the remote address, this names a connection. A socket and the TLS socket on top of it have the same name. A socket
- * of the Unix domain has no addresses.
+ * Returns a name that identifies a connection among those from one remote address. A socket and the TLS socket on top
+ * of it get the same name. A Unix domain socket has no addresses, so it is its own name.
  */
 const nameOf = (socket: Socket): Name =>
   socket.remotePort === undefined ? socket : `${socket.localAddress} ${socket.remotePort}`
 
 export class Unauthenticated {
   private readonly options: Options
-  /** The connections of each address by their names, the oldest first. No address has none. */
+  /**
+   * For each remote address, its connections by their names, the oldest first. An address without connections is
+   * removed.
+   */
   private readonly byAddress = new Map<string, Map<Name, Pending>>()
   private readonly closed = new WeakSet<Socket>()
   private size = 0
@@ -61,7 +65,10 @@ export class Unauthenticated {
     })
   }
 
-  /** Ends the time limit of a connection that has said who it is, and waits for the server. It still counts. */
+  /**
+   * Ends the time limit of a connection that has said who it is, and now waits for the server to check that. The
+   * connection still counts towards `maxConnections`.
+   */
   waits(socket: Socket): void {
     clearTimeout(this.byAddress.get(socket.remoteAddress ?? "")?.get(nameOf(socket))?.timer)
   }

@@ -25,7 +25,10 @@ export interface Acceptor {
     readonly handleConnected: (from: NodeId) => void
     /** True if another process answers at the address of that member. */
     readonly isImpostor: (from: NodeId, runId: number) => boolean
-    /** The node reads responses from this connection, which it has opened for its messages with data. */
+    /**
+     * Lets this node send its replies to appends back through this connection, which the other node has opened for its
+     * data.
+     */
     readonly replyThrough: (connection: FrameSocket, hello: Hello) => void
   }
   /** Counts a connection whose handshake is right, or returns why there is no capacity for it. */
@@ -47,7 +50,7 @@ export const deliver = (payload: Uint8Array, from: NodeId, endpoint: Endpoint): 
 export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
   const { connections, endpoint, runId, maxFrameBytes } = acceptor
   let hello: Hello | undefined
-  /** Two nodes with one name could vote twice, and so elect two leaders. */
+  /** Refuses an impostor. Two processes with one name could both vote, and so elect two leaders. */
   const impostorRefusal = ({ from, runId, purpose }: Hello): string | undefined =>
     purpose !== "request" && connections.isImpostor(from, runId)
       ? `another process has the name "${from}", and the address of that member. Give this node its own name`
@@ -64,7 +67,8 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     if (received.purpose !== "request") connections.handleConnected(received.from)
   }
   const receive = (payload: Uint8Array, sender: Hello): void => {
-    // Checked for each message, because this node may reach the real member only later.
+    // This is checked again for each message. At the handshake, this node may not have reached the real member yet, and
+    // so could not recognize an impostor.
     const refusal = impostorRefusal(sender)
     if (refusal !== undefined) throw new BadFrame(refusal)
     deliver(payload, sender.from, endpoint)

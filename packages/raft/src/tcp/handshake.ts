@@ -26,7 +26,10 @@ export interface Hello {
   readonly min: number
   readonly max: number
   readonly cluster: string
-  /** Identity of the caller's cluster. Undefined until it knows it; then the core compares it in each message. */
+  /**
+   * Identity of the caller's cluster, or `undefined` if the caller does not know it yet. In any case, the core compares
+   * the identity in each message.
+   */
   readonly identity?: number | undefined
   readonly from: NodeId
   /** A random number of this run of the node. Two processes with the same name differ in it. */
@@ -53,7 +56,8 @@ export const decodeHello = (bytes: Uint8Array): Hello => {
   const reader = new Reader(bytes)
   const min = reader.uint()
   const max = reader.uint()
-  // Later versions may have more purposes and fields. They are refused by their version, not as corruption.
+  // A later version may send an unknown purpose, or more fields. That must not throw here, so that `refusalOf` can
+  // refuse the node for its version, with a clear message.
   const purpose = purposes[reader.byte()] ?? "control"
   const runId = reader.uint()
   const cluster = reader.text()
@@ -75,7 +79,9 @@ export const refusalOf = (
   }
   if (cluster !== self.cluster) return `node "${self.id}" belongs to cluster "${self.cluster}", not to "${cluster}"`
   if (to !== undefined && to !== self.id) return `this is the address of node "${self.id}", not of "${to}"`
-  // The node itself checks each request. It tells even another cluster who it is, and a name may stand for its own address.
+  // A connection for one request skips the checks below, because the node checks each request itself. It must tell even
+  // a node of another cluster who it is. And a node may reach itself, if a host name in `join` also resolves to its own
+  // address.
   if (purpose === "request") return undefined
   const own = self.identity?.()
   if (identity !== undefined && own !== undefined && identity !== own) {
@@ -104,6 +110,7 @@ export const encodeWelcome = ({ runId, refusal }: Welcome): Uint8Array => {
 /** Throws `MalformedBytes`. */
 export const decodeWelcome = (bytes: Uint8Array): Welcome => {
   const reader = new Reader(bytes)
+  // Skips the protocol version.
   reader.uint()
   return { runId: reader.uint(), refusal: reader.text() || undefined }
 }

@@ -2,9 +2,10 @@
  * Finds Raft nodes in the local network by UDP multicast. A node sends a query with a random nonce to the group. Each other
  * node sends an announcement with that nonce and its address. Both have an HMAC that proves the cluster's password.
  *
- * A recorded announcement is useless, because its nonce is no longer asked for. A recorded query gets no second
- * announcement while the nodes remember its nonce, and then only one to the group, so it can't be aimed at anybody. An
- * address is only a hint: the node that connects to it checks the password and the cluster's identity again.
+ * Replaying datagrams gains an attacker nothing. A recorded announcement is ignored, because the query with its nonce
+ * is over. A recorded query gets no second announcement while the nodes remember its nonce. Even after that,
+ * announcements go only to the group, so they can't be directed at a victim. An address is only a hint: the node that
+ * connects to it checks the password and the cluster's identity again.
  *
  * A datagram: kind (1 byte), nonce (16), address in UTF-8 (announcements only), HMAC-SHA256 of all that (32).
  */
@@ -67,6 +68,7 @@ export class Announcer {
     const nonce = randomBytes(nonceBytes).toString("hex")
     const found = new Set<string>()
     this.open.set(nonce, found)
+    // The node also receives its own query from the group, and must not answer that.
     this.remember(nonce)
     const finish = (): ReadonlyArray<string> => {
       this.open.delete(nonce)
@@ -75,7 +77,7 @@ export class Announcer {
     return { datagram: this.sign(Kind.query, nonce, ""), finish }
   }
 
-  /** Takes a datagram of anybody. Returns the one to send in response, if any. */
+  /** Handles a datagram, which may come from anybody. Returns the datagram to send in response, if any. */
   receive(datagram: Buffer): Buffer | undefined {
     if (datagram.length < 1 + nonceBytes + macBytes) return undefined
     const body = datagram.subarray(0, -macBytes)

@@ -49,8 +49,9 @@ export interface Security {
   /** The event of a socket after which it can be used. */
   readonly connected: "connect" | "secureConnect"
   /**
-   * Takes secrets, and closes the connections that only earlier ones allow. Needed before the first connection. Fails
-   * with the reason if they can't be used, and then changes nothing.
+   * Starts to use these secrets, and closes the connections that were authenticated by secrets which are gone now. Must
+   * be called before the first connection. Fails with the reason if the secrets can't be used, and then changes
+   * nothing.
    */
   readonly use: (secrets: Secrets, cluster: string) => Effect.Effect<void, string>
   /** The keys of the passwords. */
@@ -96,11 +97,11 @@ const deriveKey = (password: Redacted.Redacted<string>, cluster: string): Effect
 const identityOf = (key: Buffer): string => createHmac("sha256", key).update("identity").digest("hex").slice(0, 16)
 
 const sharedPassword = (): Security => {
-  /** By their identities, the newest first. */
+  /** The keys of the passwords by their identities (`identityOf`), the newest password first. */
   let keys = new Map<string, Buffer>()
   /** The identity of the key of each connection. */
   const sockets = new Map<Net.Socket, string>()
-  /** Handshakes in a row that have failed, by address. Each next one tries another key. */
+  /** The number of failed handshakes, by address. Each failure makes the next attempt try another key. */
   const failures = new Map<string, number>()
   const keyFor = (socket: Net.Socket, identity: string): Buffer | null => {
     const key = keys.get(identity)
@@ -122,7 +123,8 @@ const sharedPassword = (): Security => {
         const psk = keyFor(socket, identity)
         return psk === null ? null : { psk, identity }
       },
-      // Only called for a certificate. A node that knows the key does not send one.
+      // TLS calls this only if the other side has sent a certificate. A node that knows the key sends none, so this
+      // always refuses.
       checkServerIdentity: () => new Error("the other node does not know the password")
     })
     return socket.once("error", (error: NodeJS.ErrnoException) => {
@@ -138,7 +140,8 @@ const sharedPassword = (): Security => {
     authenticates: true,
     listen: (onSocket) =>
       Tls.createServer({ ...options, handshakeTimeout, pskCallback: keyFor }, (socket) =>
-        // A resumed TLS session has shown no key. It may stem from a password that is gone.
+        // A client that resumes an earlier TLS session has not proved a key on this connection. That session may be
+        // from a password that is gone, so it is refused.
         sockets.has(socket) ? onSocket(socket) : socket.destroy()
       ),
     connect,
@@ -167,7 +170,8 @@ const certified = (first: Certificates): Security => {
   }
   const take = (certificates: Certificates): void => {
     server?.setSecureContext(optionsOf(certificates))
-    // The nodes connect again, and so show their certificates again.
+    // If an authority is no longer trusted, close all connections. The nodes then connect again, and their certificates
+    // are checked anew.
     if (dropsAuthority(options.ca, certificates.authority)) for (const socket of sockets) socket.destroy()
     options = optionsOf(certificates)
   }
@@ -197,7 +201,10 @@ const certified = (first: Certificates): Security => {
 
 const isTlsError = ({ code }: NodeJS.ErrnoException): boolean => code?.startsWith("ERR_SSL") === true
 
-/** Describes an error of a socket in words. Those of OpenSSL are addresses and numbers. */
+/**
+ * Describes an error of a socket in words. The messages of OpenSSL are replaced, because they consist of memory
+ * addresses and codes.
+ */
 export const describeSocketError = (error: NodeJS.ErrnoException): string =>
   isTlsError(error)
     ? `no secure connection (${error.code}). Both nodes need the same password and cluster name, or matching certificates`

@@ -46,7 +46,8 @@ const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
   warning: rows.length > limit ? `These are the first ${limit}.` : undefined
 })
 
-// A stored key Schema encodes to parts, or it would not have been accepted.
+// Decodes the id of a row to its key. The cast is right, because a key Schema that does not encode to key parts would
+// never have been stored.
 const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<Part, unknown>, id)
 
 const isAny = (count: number) => count > 0
@@ -94,7 +95,10 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
   }
 }
 
-/** Reads a collection that has one value. It lacks what was never set, because only the application knows the initial value. */
+/**
+ * Reads the value of a collection that has only one. A value that was never set is `null`, and such a field of a struct
+ * is left out, because only the application knows the initial values.
+ */
 export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef" | "DStruct">): Read<unknown> => {
   if (entry.kind !== "DStruct") return Effect.map(entry.handle.get, (found) => found ?? null)
   return Effect.map(entry.handle.get, (record) =>

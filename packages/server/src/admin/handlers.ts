@@ -41,7 +41,8 @@ import { denied, invalidInput } from "@weft/domain/internal/errors"
 /** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
   const store = yield* Store
-  // A spread would lose the name `Insight`, and the build can't name the types of its fields.
+  // `Object.assign` keeps the type's name `Insight`. After a spread, the build would have to write the types of its
+  // fields into the declaration file, which it can't.
   return Object.assign(yield* makeInsight, {
     storeName: (yield* Backend).capabilities.name,
     storeProblems: Effect.zipWith(yield* healthOf(yield* watchWrites), diskProblems(file), ({ problems }, ofDisk) => [
@@ -60,7 +61,8 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const problems = yield* storeProblems
   const kinds = [...(yield* asServer(InspectCollections.kinds))].filter(([name]) => mayRead(viewer, name))
   const { opened, others } = splitByNeed(kinds)
-  // These messages name nodes and files.
+  // The messages of store problems name nodes and files. So only administrators see them, and other users get one
+  // general message.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
   const found = yield* statusOf(viewer, yield* openAll(opened), shown, lostWorkers, shared)
   return {
@@ -116,8 +118,9 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
 })
 
 /**
- * The handlers for the reports of processes. A user has rights only to collections, and a transaction belongs to none.
- * So users get only the reports of queues.
+ * The handlers for the reports that processes write about their load. Users have rights only to collections, and a
+ * report about a transaction belongs to no collection. So users get only the reports of queues that they may read, and
+ * all others are for administrators.
  */
 const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onlyAdministrators: Read<void>) => ({
   "Admin.stats": Effect.fnUntraced(function* ({ job, kind, name, span }: Payload<"Admin.stats">) {

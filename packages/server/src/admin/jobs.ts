@@ -46,7 +46,10 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answ
   worker: job.state === "active" && job.session !== undefined ? nameOf(job.session) : undefined
 })
 
-/** A cursor is the last job without its contents. Its id would not do: the job may have moved, or be gone. */
+/**
+ * The Schema of a cursor, which is the last job of a page without its contents. The job's id alone would not do,
+ * because the job may have moved in the list by the next call, or be gone.
+ */
 const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
 
 export const cursorOf = (job: DJobs.Job<unknown>): string => {
@@ -66,10 +69,13 @@ export const cursorOf = (job: DJobs.Job<unknown>): string => {
 export const jobAt = (cursor: string | undefined) =>
   cursor === undefined ? Effect.undefined : fromId(Position, cursor)
 
-/** Matches of a search that are counted. */
+/** The first page of a search counts its matches, up to this many. */
 const maxCounted = 1_000
 
-/** Returns the first jobs that match, and whether more follow. A page of large jobs is short, so its length doesn't tell. */
+/**
+ * Returns the first jobs that match, and whether more follow. `list` returns fewer jobs than the limit if they are
+ * large, so a short page does not mean the end. A second read finds that out.
+ */
 const firstOf = Effect.fnUntraced(function* (
   { handle }: Queue,
   filter: DJobs.State | DJobs.Filter<unknown>,
