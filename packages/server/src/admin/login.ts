@@ -24,12 +24,12 @@ import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
 
-/** Longest form that is read from somebody who has not sent the token yet. */
+/** The largest login form that the server reads. It is small, because the sender has not logged in yet. */
 const maxFormBytes = ByteSize.kibibytes(4)
 
 const digest = (text: string) => createHash("sha256").update(text).digest()
 
-/** Takes the same time for all strings of a length. */
+/** Compares the hashes of two strings, so that the time it takes does not reveal how much of a secret was right. */
 const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a), digest(b))
 
 /**
@@ -63,7 +63,10 @@ const crossSiteMessage =
 const noTokenMessage =
   "This page has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
 
-/** A web handler is not told the address. A server on `::` sees an IPv4 address with a prefix. */
+/**
+ * Whether the request has a known address that is not a loopback address. A request that comes through a web handler
+ * has no address, and counts as local. A server that listens on `::` sees an IPv4 address with the prefix `::ffff:`.
+ */
 const isFromAnotherMachine = ({ peerAddress, remoteAddress }: HttpServerRequest): boolean =>
   [peerAddress, remoteAddress].some(Option.exists((address) => !isLoopback(address.replace(/^::ffff:/i, ""))))
 
@@ -88,8 +91,8 @@ const isFromThisPage = ({ headers }: HttpServerRequest, names: ReadonlyArray<str
 const cookieName = ({ headers }: HttpServerRequest): string => `weft-page-${new URL(`http://${headers["host"]}`).port}`
 
 /**
- * The cookie has no path, so it is for the folder of the login, whatever prefix a proxy adds. With `sameSite:
- * "strict"`, a link from a chat would ask for the token again.
+ * The cookie sets no path, so the browser uses the folder of the login URL, whatever prefix a proxy adds. `sameSite` is
+ * "lax", because with "strict" a person who follows a link from a chat would be asked for the token again.
  */
 const cookieOptions = ({ headers }: HttpServerRequest) =>
   ({ httpOnly: true, sameSite: "lax", secure: headers["origin"]?.startsWith("https:") === true }) as const
@@ -102,15 +105,18 @@ const toPage = HttpServerResponse.redirect("./", { status: 303 })
 const loginMillis = 7 * 24 * 3_600_000
 
 /**
- * The time by which logins expire. The own clock of the process is right for that: an error of minutes does no harm,
- * and a login needs no store.
+ * The clock by which logins expire. It is the clock of this process, not that of the store: an error of some minutes
+ * does no harm, and a login must not depend on the store.
  */
 const loginTime = Clock.currentTimeMillis
 
-/** Logouts that a process remembers. */
+/** How many logouts a process remembers. Beyond that, it forgets the oldest one. */
 const maxLogouts = 10_000
 
-/** Makes and checks cookies. Each has its end, a random id, and a signature of both and of its token. */
+/**
+ * Makes and checks cookies. A cookie has the form `EXPIRY_ID.SIGNATURE`, with a random id. The signature covers the
+ * expiry time, the id, and `hash`, which is the hash of the token that the person has logged in with.
+ */
 const cookiesBy = (key: string | Buffer) => {
   const ended = new Set<string>()
   const signed = (hash: Buffer, login: string) =>
@@ -130,7 +136,10 @@ const cookiesBy = (key: string | Buffer) => {
 
 const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieName(request)] ?? ""
 
-/** Gives a cookie to whoever sends a token. It is valid for a week, until that token is revoked, or the secret changes. */
+/**
+ * Returns the handler of the login form, which answers a valid token with a cookie. The cookie is valid for a week,
+ * unless that token is revoked or the secret changes before.
+ */
 const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookiesBy>, refused: Refused) => {
   const limit = new LoginLimit()
   return Effect.fnUntraced(function* (request: HttpServerRequest) {
@@ -155,6 +164,8 @@ const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookie
       yield* refused({ what: "login", reason: "Denied", who, message: "a wrong token" })
       return loginPage(401, "This is not the token.")
     }
+    // The limit has counted this attempt as a wrong token before it was checked. The token was right, so take that
+    // back.
     counted.undo()
     const cookie = cookies.make(hashOf(token), yield* loginTime)
     return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), cookie, cookieOptions(request))
@@ -173,7 +184,10 @@ export interface LoginOptions {
   readonly allowAnyone?: boolean | undefined
 }
 
-/** Returns the handlers of the login and the logout, and a guard for all others. The guard refuses callers that `admits` does not. */
+/**
+ * Returns the handlers of the login and the logout, and a guard for all other routes. The guard also refuses a person
+ * who has logged in, if `admits` returns `false` for that person.
+ */
 export const makeLogin = (
   authenticator: Authenticator,
   { allowAnyone, names, secret }: LoginOptions,
@@ -207,7 +221,8 @@ export const makeLogin = (
       if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
         return refuse(request, noTokenMessage)
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
-      // Only a WebSocket must be closed when its token is revoked. A proxy may use other connections for several people.
+      // `identify` closes the socket that it gets when the token is revoked. Only a WebSocket needs that. Other
+      // connections must stay open, because a proxy may use one of them for several people.
       const lasting = request.headers["upgrade"] === undefined ? undefined : socket
       return Effect.matchEffect(
         Effect.flatMap(loginTime, (now) =>

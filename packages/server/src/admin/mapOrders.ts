@@ -31,13 +31,16 @@ const parse = (text: string): unknown =>
     () => text
   )
 
-/** The keys that begin with what somebody has typed, or are equal to it. `undefined` if no key can. */
+/**
+ * Turns a search text into the bounds of a read. The text is a prefix for keys that are strings, the first parts for
+ * keys that are tuples, and the whole key for all others. Returns `undefined` if no key of this Schema can match.
+ */
 const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
   if (text === "") return {}
   const { ast } = schema
   if (SchemaAST.isString(ast) && ast.encoding === undefined) return { prefix: text }
   const decode = (each: Schema.Constraint, json: unknown) =>
-    // `Check` has ensured that a key needs no services.
+    // The cast is safe: when a map is made, `Check` ensures that the Schemas of its keys need no services.
     Schema.decodeUnknownOption(JsonCodec.of(each as AnySchema))(json)
   const typed = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
   if (SchemaAST.isArrays(ast)) {
@@ -54,7 +57,7 @@ const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
 export interface Found {
   readonly key: unknown
   readonly value: Result.Result<unknown, StoreError>
-  /** Its index key, under the title of that column. */
+  /** Further columns of the table on the page, by their titles. Used to show the entry's index key. */
   readonly cells?: Row["cells"] | undefined
 }
 
@@ -87,7 +90,7 @@ const byKey = ({ handle, key }: StoredMap): Order => ({
   by: "key",
   key: key!,
   needsSecrets: false,
-  // Not `page`, which fails if one value can't be read.
+  // This uses `handle.results`, because `handle.page` fails as a whole if one value can't be read.
   read: Effect.fnUntraced(function* (bounds, { cursor, reverse }) {
     const last = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
     const behind = reverse === true ? { until: last, reverse } : { after: last }
@@ -106,8 +109,9 @@ const readOwnIndex =
     }))
 
 /**
- * Reads an index without the application's handle. Shows the index key beside each entry if code computes it, or if the
- * cell may be stale, which only the application can tell.
+ * Reads an index without the application's handle. Shows the index key beside each entry in two cases: if the
+ * application's code computes that key, or if an entry of this page has changed since it was indexed. Only the
+ * application could tell whether such an entry still has the same index key.
  */
 const readStoredIndex = (
   { handle }: StoredMap,
@@ -117,7 +121,7 @@ const readStoredIndex = (
     const { entries, next } = yield* page({ ...bounds, ...position, ...anyOrder, limit: pageRows })
     const hasChanged = entries.some(({ mayBeStale }) => mayBeStale)
     const read = entries.map(({ entryKey, indexKey }) => {
-      // The map's own Schema has decoded it.
+      // The cast is safe, because this key was decoded by the map's own key Schema.
       const at = entryKey as Part
       const shown = cut(withDates(keyShape, toJsonBy(key)(indexKey)))
       const cells = hasChanged || fields === undefined ? { [`by ${name}`]: shown } : undefined
@@ -150,13 +154,13 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
     own === undefined
       ? (yield* InspectMaps.indexesOf(stored.handle)).map((each) => ({ ...each, read: readStoredIndex(stored, each) }))
       : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readOwnIndex(own.by[name]!) }))
-  // The newest generation of an index comes first.
+  // An index may be listed once for each of its generations, the newest first. Keep only that one.
   const indexes = declared
     .filter(({ name }, i) => declared.findIndex((other) => other.name === name) === i)
     .toSorted((a, b) => a.name.localeCompare(b.name, "en"))
   const orders = indexes.map(({ fields, key, name, read }): Order => ({
     by: { index: name },
-    // `Check` has ensured that a key needs no services.
+    // The cast is safe: when a map is made, `Check` ensures that the Schemas of its keys need no services.
     key: key as AnySchema,
     // Code of the application may compute an index key from any field.
     needsSecrets: fields?.some((field) => isHidden(field.split("."))) ?? isHidden([]),
@@ -176,7 +180,10 @@ export const orderOf = ({ entry, indexes, orders }: OrderedMap, by: By): Effect.
   )
 }
 
-/** Returns a page of the entries whose key in this order begins with `text`. An order that `needsSecrets` has none. */
+/**
+ * Returns a page of the entries whose key in this order begins with `text`. The page is empty if the order
+ * `needsSecrets`.
+ */
 export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> => {
   const bounds = order.needsSecrets ? undefined : boundsOf(order.key, text)
   return bounds === undefined ? Effect.succeed({ found: [], next: undefined }) : order.read(bounds, position)

@@ -25,13 +25,19 @@ import {
 import { valueTest } from "./valueTest.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 
-/** A step ends with the page that reaches one of these: entries compared, characters of their JSON, or matches. */
+/**
+ * A step reads page after page until it has reached one of these limits: the entries that it has compared, the
+ * characters of their JSON, or the matches that it has found.
+ */
 const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
 
-/** Unreadable entries that a step names. */
+/** The most unreadable entries that the result of one step lists. */
 const maxNamed = 10
 
-/** Where a search goes on: in the lookup of a key or an index key, or in the comparison of all `values`. */
+/**
+ * Where the next step of a search begins. `at` is the order in which it looks the text up (the keys, or one index), or
+ * "values" once the search compares every entry with the text.
+ */
 const Position = Schema.Struct({
   at: Schema.Union([By, Schema.Literal("values")]),
   cursor: Schema.optional(Schema.String)
@@ -40,7 +46,7 @@ type Position = typeof Position.Type
 
 export interface Step extends FoundPage {
   readonly compared: number
-  /** The entries that may match, although the step can't tell. */
+  /** The entries whose values can't be decoded, so the step can't tell whether they match. */
   readonly unreadable: ReadonlyArray<Found>
 }
 
@@ -64,7 +70,7 @@ const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: B
   )
   const following = map.orders[map.orders.indexOf(order) + 1]?.by ?? "values"
   return {
-    // Only a warning needs the index keys.
+    // Leave out the column with the index key, unless there is a warning, which tells the person to look at it.
     found: warning === undefined ? found.map(({ key, value }) => ({ key, value })) : found,
     next: textOf(next === undefined ? { at: following } : { at: by, cursor: next }),
     warning,
@@ -105,7 +111,7 @@ const compare = Effect.fnUntraced(function* (
   return { found, compared, unreadable, next: cursor && textOf({ at: "values", cursor }) } satisfies Step
 })
 
-/** Makes the step at `cursor`, which is `next` of the step before. */
+/** Runs one step of a search. `cursor` is the `next` that the previous step has returned, or `undefined` at first. */
 export const searchStep = (map: OrderedMap, text: string, cursor: string | undefined): Read<Step> =>
   Effect.gen(function* () {
     const position: Position = cursor === undefined ? { at: "key" } : yield* fromId(Position, cursor)
@@ -114,7 +120,7 @@ export const searchStep = (map: OrderedMap, text: string, cursor: string | undef
       : yield* lookUp(map, text, position.at, position.cursor)
   })
 
-/** `searchStep` for the page. */
+/** Runs `searchStep`, and converts its result to the rows that the web page shows. */
 export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: string | undefined): Read<SearchStep> =>
   Effect.gen(function* () {
     const map = yield* withOrders(stored)

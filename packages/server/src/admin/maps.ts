@@ -44,7 +44,7 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
 
 const advice = "To edit it here, give the page this map: `collections` of `Page.routes`, or `weft serve --module`"
 
-/** Why only the application may write an entry. */
+/** Returns why the page may not edit this entry without the application's handle, or `undefined` if it may. */
 const whyReadOnly = Effect.fnUntraced(function* ({ handle, readOnly }: StoredMap, key: unknown) {
   if (readOnly !== undefined) return `${readOnly}. ${advice}`
   const unique = (yield* InspectMaps.indexesOf(handle)).find(({ isUnique }) => isUnique)

@@ -52,7 +52,7 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
     let last: Version.Version | undefined
     return Effect.gen(function* () {
       const { version } = yield* backend.read({ keys: [], ranges: [] })
-      // Only within an epoch do versions count commits.
+      // The difference of two versions is the number of commits between them, but only within one epoch.
       if (last !== undefined && Version.epochOf(last) === Version.epochOf(version))
         commits += Math.max(0, version - last)
       last = version

@@ -64,7 +64,7 @@ export type NameOf = (session: string) => string
 /** Shortens the id of a session in the same way as the names of lock holders do. */
 const shortId = (session: string): string => session.slice(0, session.search(/[/:]/) + 7)
 
-/** Reads one cell for each session. */
+/** Returns a function that names the process of a session. Costs a read of one cell for each session. */
 export const processNames: Read<NameOf> = Effect.map(InspectProcesses.sessions, (sessions) => {
   const names = new Map(sessions.map(({ name, session }) => [session, name]))
   return (session) => names.get(session) ?? shortId(session)

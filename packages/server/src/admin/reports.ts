@@ -20,7 +20,7 @@ type History = InspectHistory.History
 const sum = <A>(all: ReadonlyArray<A>, numberOf: (each: A) => number): number =>
   all.reduce((total, each) => total + numberOf(each), 0)
 
-/** Stats with the number of their step. */
+/** Stats, together with the index of their step in the history. */
 type InStep = readonly [step: number, stats: Stats]
 
 const inSteps = ({ steps }: History, isWanted: (stats: Stats) => boolean): ReadonlyArray<InStep> =>
@@ -115,9 +115,10 @@ export const statsOfQueue = (history: History, queue: string, job: string | unde
 }
 
 /**
- * Returns the share of a transaction's attempts that has lost on a key. Transactions without a name are counted only
- * after a conflict, so each of them has lost its first attempt. For these, only the later attempts tell how likely a
- * loss is.
+ * Returns the share of a transaction's attempts that have had a conflict on one key. `lost` is their number.
+ *
+ * A transaction without a name is reported only if it has had a conflict, so every reported call has lost its first
+ * attempt. Counting those attempts would overstate the share. So for such transactions only the later attempts count.
  */
 const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
   Math.min(1, kind === "unnamed" ? Math.max(0, lost - calls) / Math.max(1, conflicts) : lost / (calls + conflicts))
@@ -125,15 +126,15 @@ const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
 const maxHotKeys = 24
 
 /**
- * Returns the keys with most conflicts. Keys that read the same in the user's words count as one, such as the cells of
- * an index. `kinds` has the kind of each collection.
+ * Returns the keys with most conflicts. Each key is described for people by `keyInWords`. Keys with the same
+ * description count as one, such as all cells of an index. `kinds` has the kind of each collection.
  */
 export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Answers.HotKey> => {
   const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
   const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
-  // One attempt may lose on several cells with the same words, and then counts once.
+  // One attempt may lose on several cells with the same description. So the sum is capped at the number of conflicts.
   const losses = found.flatMap(([step, { conflicts, lost, name }]) =>
     Array.from(
       Map.groupBy(lost, ([key]) => wordsOf(key)),

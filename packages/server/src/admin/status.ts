@@ -37,12 +37,12 @@ import { workflowProblems } from "./problems/workflows.ts"
 import { isSpace, maySee, processNames } from "./processes.ts"
 import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
-/** Unread messages that are counted for each subscription. Each is read. */
+/** The most unread messages that are counted for each subscription. Counting a message costs a read of it. */
 const maxUnread = 500
 
 const storeTime = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
 
-/** Returns how far the subscriptions of a topic are behind: the `maxRows` that are farthest. */
+/** Returns how far the subscriptions of a topic are behind. It lists only the `maxRows` that are farthest behind. */
 export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread): Read<ReadonlyArray<Subscription>> =>
   Effect.zipWith(InspectTopics.lags(handle, maxRows, most), storeTime, (lags, now) =>
     lags.map(({ hasMore, oldestMillis, subscription, unread }) => ({
@@ -54,8 +54,8 @@ export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread)
   )
 
 /**
- * What the check of one collection has found. The page shows a `queue` only if it is neither a `workflow` nor an
- * unreadable `collection`.
+ * What the check of one collection has found. A job queue always has `queue`. But the page lists it among the queues
+ * only if `workflow` is not set (it belongs to a workflow), and `collection` is not set (it can't be read).
  */
 interface Findings {
   readonly problems: ReadonlyArray<Problem>
@@ -91,7 +91,8 @@ const problemsOf = (look: Look, entry: AnyEntry): Read<ReadonlyArray<Problem>> =
   if (kind === "DQueue" || kind === "DPriorityQueue") return queueProblems(look, name)
   if (kind === "DMap") return buildProblems(name)
   if (isSpace(kind)) return spaceProblems(look, name)
-  // A Schema with a type of the application's own is no fault, but a kind that can't be read is.
+  // A collection may be unreadable here only because its Schema has a type that the application defines. That is no
+  // problem. It is one if not even the kind of the collection can be read.
   return Effect.succeed(entry.kind === "unreadable" && kind === "" ? [cannotRead(name, entry.reason)] : [])
 }
 
@@ -124,7 +125,10 @@ const withoutParts = (entry: AnyEntry, problem: string): Collection => ({
   problem
 })
 
-/** Job queues and tuple spaces have views of their own, and give `undefined`. */
+/**
+ * Summarizes a collection for the page. Returns `undefined` for job queues and tuple spaces, which have their own
+ * views.
+ */
 const readCollection = Effect.fnUntraced(function* (viewer: Viewer, entry: AnyEntry) {
   if (entry.kind === "DJobs" || isSpace(kindOf(entry))) return undefined
   if (entry.kind === "unreadable") return withoutParts(entry, entry.reason)
@@ -198,8 +202,8 @@ export const ofTheStore = (message: string, rest?: Partial<Problem>): Problem =>
 const noHistory: InspectHistory.History = { startMillis: 0, stepMillis: 1, steps: [] }
 
 /**
- * Begins a *look*, one pass over the store: reads what all checks share. `problems` gets a line for each part of that
- * data which is corrupted.
+ * Begins a *look*, which is one pass over the store, by reading the data that all checks share. If some of that data
+ * can't be read, the checks go on without it, and the returned `problems` gets a line that says so.
  */
 const beginLook = Effect.fnUntraced(function* (
   viewer: Viewer,
@@ -207,7 +211,7 @@ const beginLook = Effect.fnUntraced(function* (
   lostWorkers: Read<LostWorkers>
 ) {
   const problems: Array<Problem> = []
-  // The command line with a user's token may not read these cells at all.
+  // `Denied` is no problem of the store: when the command line runs with a user's token, it may not read these cells.
   const ifReadable = <A>(what: string, read: Read<A>): Read<A | undefined> =>
     orElse<A | undefined>(
       Effect.catchReason(read, "StoreError", "Denied", () => Effect.undefined),
@@ -231,8 +235,9 @@ const beginLook = Effect.fnUntraced(function* (
 })
 
 /**
- * Checks the given collections, and all locks and reports. `ofStore`: what is wrong with the store itself, in words.
- * Without `given`, the store of the context must be an administrator's to show everything.
+ * Checks the given collections, and all locks and reports. `ofStore` has messages about the store itself, which are
+ * listed as problems too. `given` reads what only an administrator may read. Without it, the store of the context is
+ * used for that, and the status is complete only if that store has an administrator's rights.
  */
 export const statusOf = Effect.fnUntraced(function* (
   viewer: Viewer,

@@ -43,7 +43,10 @@ class Calls<A> {
 
 interface State<A> {
   readonly calls: Calls<A>
-  /** Calls that begin without a client wait for the next one. */
+  /**
+   * Whether the runtime was connected when this state was made. If not, its calls wait for the connection, and the next
+   * state takes them over.
+   */
   readonly hasClient: boolean
   readonly registry: AtomRegistry.AtomRegistry
 }
@@ -72,7 +75,8 @@ export const mutationAtom = <P, A, E>(
       counts.open--
       client.show?.()
     })
-    // A listener may make the next call, so this one must be in the queue by now.
+    // `show` notifies the listeners of the atoms, and one of them may make the next call at once. So it must come after
+    // `live.mutate` has queued this call, or the two calls would be sent in the wrong order.
     client.show?.()
     return Fiber.join(fiber)
   }
@@ -82,7 +86,10 @@ export const mutationAtom = <P, A, E>(
     const calls = before?.hasClient === false ? before.calls : new Calls<A>()
     return { calls, hasClient: get(view.client)._tag === "Success", registry: get.registry }
   })
-  /** A write to an atom returns nothing. So it leaves the fiber of its call here, for `promise` and `promiseExit`. */
+  /**
+   * The fiber of the latest call. A write to an atom can't return a value, so the write stores the fiber here.
+   * `promise` and `promiseExit` read it right after their own write.
+   */
   let lastCall: Fiber.Fiber<A, unknown>
   const status = Atom.writable(
     (get) => get(state).calls.result,

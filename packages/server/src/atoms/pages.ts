@@ -78,7 +78,8 @@ class Pager<A> {
     let isBlocked = false
     for (const [span, page] of this.pages) {
       const exit = snapshot.get(page.query)
-      // In a long outage, a query without a result fails until the server is back. That must not blank the loaded pages.
+      // During a long outage, a query that has no result yet fails until the server is back. That must not replace the
+      // list on the screen by an error, so such a page is treated as still loading.
       const isLate = exit && this.shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
       if (exit === undefined || isLate) isBlocked ||= page.hasLoaded
       else if (exit._tag === "Success") {
@@ -86,7 +87,8 @@ class Pager<A> {
         page.hasLoaded = true
         if (page.query.key === this.refusedKey) this.refusedKey = undefined
       } else if (page.query.key !== this.refusedKey && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
-        // A deploy has rebuilt the index, so the cursors are void.
+        // The server has refused the page's cursor, as it does after a deploy has rebuilt the index. Load the list
+        // again from its first page.
         this.refusedKey = page.query.key
         this.isReloading = true
         this.list = Paging.initial
@@ -96,11 +98,14 @@ class Pager<A> {
         return AsyncResult.failure(exit.cause)
       }
     }
-    // The list would end before a blocked page, and the browser would scroll. So the old list stays.
+    // Without the result of a blocked page, the list would end before that page, and the browser would scroll. So the
+    // old list stays until no page is blocked.
     if (!isBlocked) this.list = Paging.update(this.list, (span) => results.get(span))
-    // The snapshot may have the new pages already, if another list shows them.
+    // The update has asked for other pages. Read again, because the snapshot has their results already if another list
+    // shows the same pages.
     if (this.list.spans !== spans) return this.read(snapshot)
     const { entries, hasMore, isLoading } = this.list
+    // During a reload, load page after page until the new list is as long as the one on the screen.
     if (this.isReloading && !isLoading) {
       this.isReloading = hasMore && entries.length < (this.shown?.entries.length ?? 0)
       if (this.isReloading) this.loadMore()

@@ -2,9 +2,9 @@
  * Keeps what a web page shows, for all atoms of one runtime: the snapshot of a client's live queries, and the
  * optimistic updates that the snapshot still lacks.
  *
- * Both are in one atom, so an update ends in the same step in which its real change arrives. That atom changes only in a
- * batch. Outside of one, Effect would show an atom that reads two queries the new result of one with the old result of the
- * other (`findings/effect-atom-diamond.sh`).
+ * Both are in one atom, so an optimistic update disappears in the same step in which the real change arrives. That atom
+ * is only changed inside `Atom.batch`. Otherwise an atom that reads two queries could see the new result of one
+ * together with the old result of the other (`findings/effect-atom-diamond.sh`).
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -41,11 +41,14 @@ type Lacking<A> = readonly [Result<A>, ReadonlyArray<Call>]
 export interface Client {
   readonly context: Context.Context<Remote>
   readonly live: Live.LiveClient
-  /** In the order in which they began. */
+  /** The calls whose optimistic updates are shown, in the order in which they began. */
   readonly pending: Set<Call>
   /** How many calls have not ended, and how many have failed. */
   readonly counts: { open: number; failed: number }
-  /** Call it after you have changed `pending` or `counts`. It is set while any atom reads them. */
+  /**
+   * Publishes the present state to the atoms. Call it after you have changed `pending` or `counts`. It is `undefined`
+   * while no atom reads that state.
+   */
   show?: (() => void) | undefined
 }
 
@@ -104,11 +107,14 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
     const lacking = Atom.readable((get): Lacking<A> => {
       const [result, pending] = [get(real), get(changedCalls)]
       const [before, earlier] = Option.getOrElse(get.self<Lacking<A>>(), (): Lacking<A> => [result, []])
-      // A call does not wait for a slow or blocked query. Without its update, that query would show the old state again.
+      // A call leaves `pending` even if this query is slow or blocked, and so still has its old result. Keep the
+      // updates of such calls until the result changes. Otherwise the page would jump back to the state before the
+      // call.
       const ended = real.equals(AsyncResult.waiting(before), result)
         ? earlier.filter(({ hasFailed }) => !hasFailed)
         : []
-      // A call may leave `pending` before its failure is known. So look again after each failure, to drop its update.
+      // A call may leave `pending` before its failure is known. Reading `failures` makes this atom run again after each
+      // failure, so that it drops the update of the failed call.
       if (result.waiting) get(failures)
       return [result, [...new Set([...ended, ...pending])]]
     })
@@ -121,7 +127,8 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
           all.reduce((shown, { updates }) => apply(shown, updates[name]!), value)
         )
       } catch (defect) {
-        // The exception would reach the connection, which serves all other queries, too.
+        // An optimistic update of the application has thrown. Fail only this atom. Otherwise the exception would reach
+        // the code of the connection, which serves all other queries, too.
         return AsyncResult.failure(Cause.die(defect))
       }
     })
@@ -132,8 +139,9 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
 }
 
 /**
- * Returns an atom for what `open` makes on the present client. The atom reads it again for each snapshot, but tells its
- * readers only of a result that differs by `isSameValue`.
+ * Makes the atoms for something that reads live queries. `open` starts it, once for each client, and `opened` has what
+ * it returns. `result` calls `read` for each new snapshot, but notifies its readers only if the value differs according
+ * to `isSameValue`.
  */
 export const follow = <S, A>(
   view: View,
@@ -145,8 +153,8 @@ export const follow = <S, A>(
     AsyncResult.map(get(view.client), ({ live }) => ({ live, source: open(live, get) }))
   )
   const result = Atom.readable((get): Result<A> => {
-    // During a refresh of the runtime, this atom may still have the previous user's snapshot. So it only triggers the
-    // read, which takes the snapshot from the client.
+    // `view.snapshot` is read only so that this atom runs again when it changes. Its value is not used, because during
+    // a refresh of the runtime it may still be the previous user's. The snapshot comes from the client instead.
     get(view.snapshot)
     return AsyncResult.flatMap(get(opened), ({ live, source }) => read(source, live.snapshot()))
   })

@@ -13,8 +13,9 @@
  * | latches | by the right | counts down and resets, by the right |
  * | barriers, elections | none | none: their parties write each other's cells |
  *
- * When a session ends, another process may run its cleanup. So no action of a user may change a cell that others trust,
- * such as another action: it could move a value there that the server has never checked.
+ * When a session ends, another process may run its cleanup actions, with that process's rights. So a user's cleanup
+ * action must not change a cell that others trust, such as another cleanup action. Otherwise it could move a value
+ * there that the server has never checked.
  */
 import type { CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
 import { priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
@@ -52,13 +53,16 @@ const partsOf = (key: Key): ReadonlyArray<Part> | undefined => {
   }
 }
 
-/** Whether a key is `null` and `count` strings. */
+/** Whether a key consists of the `null` that begins Weft's own keys, followed by exactly `count` strings. */
 const isNames = (key: Key, count: number): boolean => {
   const parts = partsOf(key)?.slice(1)
   return parts?.length === count && parts.every((part) => typeof part === "string")
 }
 
-/** Returns the session of a cell with one of the `prefixes` of sessions. Its id has up to 1,000 printable characters. */
+/**
+ * Returns the session id that follows `prefix` in a key. Returns `undefined` if the key has another prefix, or if the
+ * id is not 1 to 1,000 printable ASCII characters.
+ */
 const sessionOf = (key: Key, prefix: Key): string | undefined => {
   const sid = key.startsWith(prefix) ? Cells.trySidOf(key, prefix) : undefined
   return sid !== undefined && /^[ -~]{1,1000}$/.test(sid) ? sid : undefined
@@ -68,8 +72,9 @@ const sessionOf = (key: Key, prefix: Key): string | undefined => {
 export const isTicket = (key: Key): boolean => key.startsWith(locks) || key.startsWith(modeLocks)
 
 /**
- * Each request for a lock or a semaphore has a *record*: the cleanup action that removes its tickets. If a key is such
- * a record, returns their session, prefix and kind of action.
+ * Each request for a lock or a semaphore has a *record*: the cleanup action that removes the request's tickets. If
+ * `key` is the key of such a record, this returns its session, the prefix of that session's records, and the kind of
+ * action that the record must have.
  */
 export const recordAt = (key: Key) => {
   const sid = sessionOf(key, cleanup)
@@ -120,7 +125,10 @@ export class Access {
     return this.readable.some(({ end, start }) => start <= key && key < end)
   }
 
-  /** Weft's own cells have no turns, so no turn delays a heartbeat or a lock. */
+  /**
+   * Whether the user may ask for a turn on these keys. It must have the right to write them. Weft's own cells are
+   * excluded, so that no turn can delay a heartbeat or a lock.
+   */
   mayTakeTurn({ keys }: TurnRequest): boolean {
     return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.writable, only(key)))
   }
@@ -131,8 +139,8 @@ export class Access {
   }
 
   /**
-   * The first key that a commit needs and the user may not use, or `undefined`. It looks at each write alone, so
-   * `ownCells.ts` must check the commit, too.
+   * Returns the first key that a commit reads or writes without the right, or `undefined`. It checks each write on its
+   * own. `ownCells.ts` must also check that the writes fit together.
    */
   forbiddenKey({ ranges, reads, writes }: Pick<CommitRequest, "reads" | "ranges" | "writes">): Key | undefined {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
@@ -151,7 +159,8 @@ export class Access {
         return this.maySet(write.key, write.value)
       case "Append":
         if (write.prefix === this.reports) return write.suffix === "" && this.mayReport(write.value)
-        // The stamp is not known yet, so it must not decide what kind of cell this is.
+        // The stamp of an append is not known yet, so check the key with a placeholder. That is only valid if the stamp
+        // is a whole part at the end of the key, where it can't change what kind of cell this is.
         return (
           write.suffix === "" &&
           partsOf(write.prefix) !== undefined &&
@@ -202,7 +211,10 @@ export class Access {
     return key === Cells.heartbeatKey(sid) && Cells.decodeHeartbeat(value) !== undefined
   }
 
-  /** Whether the user may leave this cleanup action to others, because it may do the same itself. */
+  /**
+   * Whether the user may store this cleanup action, which another process may run later. It may if the action is
+   * well-formed, and changes only cells that the user could change itself.
+   */
   mayLeave(key: Key, value: Value): boolean {
     const checked = checkAction(value)
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false

@@ -12,7 +12,7 @@ import * as Tokens from "./Tokens.ts"
 
 /**
  * Who may connect. `token` has the administrator's tokens, and `users` those of each user. `admin` is the common name
- * in the administrator's certificate. `login` is set if end users come by the application's login.
+ * in the administrator's certificate. `login` is set if end users log in through the application's own login.
  */
 export interface Identities {
   readonly token?: Tokens.Accepted | undefined
@@ -42,11 +42,14 @@ interface Grant {
 }
 
 export class Authenticator {
-  /** Whether clients need a token, unless they come by the login. It stays so when the last token is revoked. */
+  /**
+   * Whether clients need a token, unless they use the application's login. It stays `true` even if all tokens are
+   * revoked.
+   */
   readonly needsToken: boolean
   readonly #admin: string | undefined
   readonly #hasLogin: boolean
-  /** By the hash as a string. */
+  /** The accepted tokens, each under the text of its hash. */
   #grants: ReadonlyMap<string, Grant> = new Map()
 
   constructor(identities: Identities) {
@@ -73,8 +76,9 @@ export class Authenticator {
   }
 
   /**
-   * Tells who the client is. `knowsToken` is `undefined` if it has no token. If the server needs no token, the client's
-   * certificate counts, which TLS has checked.
+   * Finds out who the client is. `knowsToken` tests whether the client has the token with a given hash, and is
+   * `undefined` if it has presented none. If the server needs no token, the client is identified by its certificate,
+   * which TLS has checked. `socket` is closed when the client's token is revoked.
    */
   identify(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
     return Effect.suspend(() => (this.needsToken ? this.#byToken(socket, knowsToken) : this.#byCertificate(socket)))

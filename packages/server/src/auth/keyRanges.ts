@@ -22,7 +22,7 @@ export const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefi
 export const isCovered = (ranges: ReadonlyArray<KeyRange>, { end, start }: KeyRange): boolean =>
   ranges.some((range) => range.start <= start && start <= range.end && range.start <= end && end <= range.end)
 
-/** Returns the parts of a range that lie in the ranges. They may overlap. */
+/** Returns the intersection of `range` with each of `ranges`, if it is not empty. The results may overlap. */
 export const partsWithin = <R extends KeyRange>(ranges: ReadonlyArray<KeyRange>, range: R): ReadonlyArray<R> =>
   ranges
     .map(({ end, start }) => ({
@@ -32,7 +32,10 @@ export const partsWithin = <R extends KeyRange>(ranges: ReadonlyArray<KeyRange>,
     }))
     .filter(({ end, start }) => start < end)
 
-/** What the key parts of all names that a right stands for begin with. A name that is no Unicode stands for none. */
+/**
+ * Returns the encoded key prefix for each name in a right. For `shop*`, it is the prefix that all names beginning with
+ * `shop` share. A name that is not well-formed Unicode is left out.
+ */
 const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
   names
     .filter((name) => name.isWellFormed())
@@ -66,8 +69,11 @@ export interface TicketRanges {
 const whole = (prefix: Key): TicketRanges => ({ writable: [keysBelow(prefix)], readable: [keysBelow(prefix)] })
 
 /**
- * The nodes that begin with `node`, and those above them. Above, a user only announces its intent, and sees only the
- * tickets that block it. So it learns nothing of the locks beside its own paths.
+ * Returns the tickets that a user needs in order to lock the nodes that begin with `node` in the tree `name`.
+ *
+ * The user may read and write all tickets of those nodes. `above` are their ancestors. There it may write only
+ * intention locks (`IS`, `IX`), and read only the modes that can block these (`S` to `X`). So it learns nothing about
+ * locks on paths next to its own.
  */
 const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyArray<TicketRanges> => {
   const tree = LockCells.treePrefix(name)
@@ -84,7 +90,7 @@ export const ticketRanges = ({ coordination = [], locks = [] }: Rights): TicketR
   const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
     const steps = stepsOf(path)
     if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))
-    // The same path in many trees is no range of keys.
+    // A right to one path in many trees (`tree*`) can't be expressed as a range of keys, so it gives no tickets.
     if (tree.endsWith("*") || !tree.isWellFormed() || !path.isWellFormed()) return []
     const above = steps.map((_, depth) => encode(steps.slice(0, depth)))
     return subtree(tree, above, encode(steps))

@@ -16,7 +16,8 @@ import type { Refused } from "./refusals.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({
-    // Keys can't tell ill-formed names apart, so two such users would share their sessions.
+    // A name that is not well-formed Unicode could get the same key as another one, and the two users would then share
+    // their sessions.
     user: Schema.String.check(Schema.makeFilter((user) => user !== "" && user.length <= 256 && user.isWellFormed())),
     expiresAtMillis: Schema.Number.check(Schema.makeFilter((millis) => !Number.isNaN(millis))),
     roles: Schema.optional(Schema.Array(Schema.String))
@@ -73,7 +74,8 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
               "its result needs a `user` of 1 to 256 characters, a number `expiresAtMillis`, and strings as `roles`"
             )
           const { expiresAtMillis } = identity
-          // A login is no stored time. The server's own clock is the one by which `authenticate` has checked the token.
+          // This compares with the server's own clock, not the store's. The expiry time is not stored, and
+          // `authenticate` has checked the token by the server's clock, too.
           if (expiresAtMillis > (yield* Clock.currentTimeMillis)) return identity
           return yield* invalid("Expired", `it expired at ${expiresAtMillis} milliseconds since 1970`)
         })
@@ -97,8 +99,9 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     { address, request }: { readonly address: string; readonly request: IncomingMessage },
     { bearer, user }: Claims
   ): Effect.fn.Return<Caller, Reason> {
-    // `user` is who the client was at its first connection, and empty if it had no login. Such a client stays without
-    // one. Otherwise a call that it retries could take effect for two users.
+    // A client that reconnects says in `user` who it was at its first connection, and must be the same user now.
+    // Otherwise a call that it retries could take effect for two users. An empty `user` means that it had no login
+    // then, so it gets none now. `user` is `undefined` at the first connection.
     const identity = user === "" ? undefined : yield* checkInQueue(request, address, bearer)
     if (user !== undefined && user !== (identity?.user ?? ""))
       return yield* refusal(

@@ -34,7 +34,10 @@ export type Rights = typeof Entry.Type
 
 /** A right that a call needs. */
 export type Need =
-  /** `call`: the RPC by which the client has named the collection. It may not know more. */
+  /**
+   * `call` is the tag of the RPC that uses the collection. If it is set, an error names the RPC instead of the
+   * collection, because the client may not know the collection's name.
+   */
   | {
       readonly kind: "collection"
       readonly name: string
@@ -91,7 +94,10 @@ export const covers = (rights: Rights, need: Need): boolean => {
   return !need.name.startsWith(reserved) && (isNamedIn(write) || (!need.isWrite && isNamedIn(read)))
 }
 
-/** Returns what a user may not do, and the field of the right. It shows nothing of a collection that the user has not sent. */
+/**
+ * Words a need for an error: what the user may not do, and which field of `Rights` would allow it. It does not reveal
+ * the name of a collection, unless the client has sent that name itself.
+ */
 const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
   if (need.kind === "lock") {
     const path = `/${need.path.map(String).join("/")}`
@@ -112,6 +118,6 @@ export const missingRight = (user: string, need: Need): string => {
   return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for the right ("${field}")`
 }
 
-/** Whether a user can hold anything under a session. One who may only read can't. */
+/** Whether a user may open sessions. Only writes and locks need one, so a user who may only read gets none. */
 export const mayHaveSessions = ({ coordination = [], locks = [], write = [] }: Rights): boolean =>
   write.length + locks.length + coordination.length > 0

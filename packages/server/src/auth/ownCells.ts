@@ -2,11 +2,12 @@
  * Checks the sessions and the tickets of locks in a commit of a user. `Access.ts` has checked each write alone, and
  * this checks that the writes fit together. Other processes rely on these rules, because they clean up after the user
  * and wait behind its tickets. Pure.
- * - A session has both of its cells, `exists` and `heartbeat`, or none. So an observer finds it when it is dead.
- * - A user has at most `maxSessions` sessions. Every observer reads them all.
- * - The *record* of a request for a lock is the cleanup action that names its tickets. It begins as an append, so its
- *   stamp is the user's own. The tickets with that stamp are exactly those that the record names. So a user reaches no
- *   ticket of others, and none of its own outlives its session.
+ * - A session has both of its cells, `exists` and `heartbeat`, or none. So the processes that watch heartbeats notice
+ *   when it is dead.
+ * - A user has at most `maxSessions` sessions, because each of these processes reads them all.
+ * - Each request for a lock has a *record*: the cleanup action that names its tickets. A record must be created by an
+ *   append, so the user can't choose its stamp. The tickets with that stamp must be exactly those that the record
+ *   names. So a user can't touch the tickets of others, and none of its own outlives its session.
  *
  * The check needs stored cells. The server reads them first, and the commit checks that they are unchanged.
  */
@@ -24,7 +25,10 @@ import { checkAction } from "@weft/domain/internal"
 import { Overloaded } from "@weft/domain/StoreError"
 import { isTicket, recordAt } from "./Access.ts"
 
-/** Sessions that one user may have open over the raw store. Servers hold as many more for its clients. */
+/**
+ * How many sessions one user may have open through the raw store. The sessions that servers hold for that user's
+ * clients are counted separately, with the same limit.
+ */
 export const maxSessions = 4096
 
 export const tooManySessions = (user: string): Overloaded =>
@@ -55,7 +59,9 @@ const writtenBy = (writes: ReadonlyArray<Write>): Written => {
   return written
 }
 
-/** What the server makes of a commit. */
+/**
+ * The result of the check of a commit. If it is allowed, `request` is what the server sends to the store in its place.
+ */
 export type Verdict =
   | { readonly _tag: "Allowed"; readonly request: CommitRequest }
   | { readonly _tag: "Forbidden"; readonly key: Key }
@@ -65,7 +71,7 @@ export type Verdict =
 export interface Stored {
   readonly version: Version
   readonly records: ReadonlyMap<Key, Cell | undefined>
-  /** The number of cells in `sessionsOf`. */
+  /** How many sessions the user has: the number of cells in the range `sessionsOf(user)`. */
   readonly sessions: number
 }
 
@@ -83,20 +89,23 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
   const written = writtenBy(request.writes)
   if (written.size === 0) return undefined
   const changed = [...written.keys()].filter((key) => !isAppended(key))
-  // A grant changes a ticket, and only reads its record.
+  // A commit that grants a lock changes a ticket, but only reads the ticket's record. So if a commit changes tickets,
+  // the records that it reads are needed for the check, too.
   const named = changed.some(isTicket) ? [...changed, ...request.reads.map(({ key }) => key)] : changed
   const records = new Set(named.filter((key) => recordAt(key) !== undefined))
   const opened = changed.filter((key) => key.startsWith(exists) && written.get(key) !== undefined).length
   const verdict = (stored: Stored): Verdict => {
     if (opened > 0 && opened + stored.sessions > maxSessions) return { _tag: "TooManySessions" }
     const versionOf = (key: Key) => stored.records.get(key)?.version ?? 0
+    // Look for a read that the check can't rely on: a record that the client has read at another version than the
+    // server, or a speculative read (`after`) of a record or of a session whose heartbeat the commit writes.
     const stale = request.reads.find(
       ({ after, key, version }) =>
         (records.has(key) && (after !== undefined || version !== versionOf(key))) ||
         (key.startsWith(exists) && after !== undefined && written.has(heartbeat + key.slice(exists.length)))
     )
-    // The client has read other versions than the server has, so its transaction must run again. The server sends a
-    // commit that is sure to conflict instead: no cell has the version that it claims to have read.
+    // The client's transaction must run again. To get that, the server sends a commit that is sure to conflict: it has
+    // no writes, and claims to have read a version that no cell has.
     if (stale !== undefined) {
       const reads = [{ key: stale.key, version: Number.MAX_SAFE_INTEGER }]
       return { _tag: "Allowed", request: { ...request, reads, writes: [] } }
@@ -104,6 +113,7 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
     const before = new Map([...records].map((key) => [key, stored.records.get(key)?.value]))
     const key = unpairedKey(written, request) ?? unownedKey(written, before)
     if (key !== undefined) return { _tag: "Forbidden", key: isAppended(key) ? key.slice(0, -stampLength) : key }
+    // Add the server's own reads to the commit, so that it conflicts if any of them has changed since the check.
     const reads = [...request.reads, ...[...records].map((each) => ({ key: each, version: versionOf(each) }))]
     const counted = opened === 0 ? [] : [{ ...Cells.rangeOf(exists, user), version: stored.version }]
     return { _tag: "Allowed", request: { ...request, reads, ranges: [...request.ranges, ...counted] } }
@@ -111,7 +121,10 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
   return { records: [...records], opensSessions: opened > 0, verdict }
 }
 
-/** Returns a cell of a session that the commit would leave without the other one. */
+/**
+ * Returns the key of an `exists` or `heartbeat` cell that the commit writes or deletes without its counterpart. A
+ * heartbeat may be written alone, if the commit has read that the session exists.
+ */
 const unpairedKey = (written: Written, { reads }: CommitRequest): Key | undefined => {
   const found = new Set(reads.filter(({ after, version }) => after === undefined && version > 0).map(({ key }) => key))
   for (const [key, value] of written) {
@@ -126,7 +139,7 @@ const unpairedKey = (written: Written, { reads }: CommitRequest): Key | undefine
   return undefined
 }
 
-/** Returns the session of each ticket that some records name. */
+/** Returns the keys of all tickets that these records name, each with the session of its record. */
 const ticketsOf = (records: Iterable<readonly [Key, Value | undefined]>): ReadonlyMap<Key, string> => {
   const tickets = new Map<Key, string>()
   for (const [key, value] of records) {
@@ -137,15 +150,17 @@ const ticketsOf = (records: Iterable<readonly [Key, Value | undefined]>): Readon
   return tickets
 }
 
-/** Returns a record or ticket that is not the user's own, or that the commit would leave without the other. */
+/** Returns the key of a record or a ticket that breaks the third rule at the top of this file, or `undefined`. */
 const unownedKey = (written: Written, stored: Written): Key | undefined => {
   const before = ticketsOf(stored)
   const after = ticketsOf(new Map([...stored, ...written]))
   for (const [key, value] of written) {
+    // A record that is not stored yet may only be created by an append.
     if (stored.has(key) && stored.get(key) === undefined && value !== undefined) return key
     if (!isTicket(key)) continue
     if (value === undefined ? !before.has(key) : !isTicketOf(after.get(key), key, value)) return key
   }
+  // A ticket that no record names any more must be deleted in the same commit.
   return [...before.keys()].find((key) => !after.has(key) && !written.has(key))
 }
 

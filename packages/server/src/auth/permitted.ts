@@ -20,18 +20,21 @@ export type { Need } from "./needs.ts"
 export interface Target {
   /** Default: `collection`. */
   readonly kind?: "collection" | "coordination" | "function" | undefined
-  /** The name by which users have the right. */
+  /** The name of the collection, tool or function, as it appears in the rights of users. */
   readonly name: string
   /** The tag of the RPC. */
   readonly call?: string | undefined
   readonly isWrite: boolean
-  /** Whether the right to read is all that it needs. */
+  /** Whether the call only reads, so that the right to read is all that it needs. */
   readonly isReading?: boolean | undefined
   /** `undefined` if the call runs outside of transactions. */
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
   readonly waits: boolean
-  /** Whether the result stays in the store until the client ends its lease. So the server can withhold it. */
+  /**
+   * Whether the result is a lease on something that stays in the store until the client ends the lease. The server can
+   * drop such a result without losing data, so it checks the right once more before it replies.
+   */
   readonly isLease?: boolean | undefined
   /** Whether the call keeps a session alive or releases what it holds. Overload does not refuse it. */
   readonly isUpkeep?: boolean | undefined
@@ -41,7 +44,9 @@ const needsOf = ({ call, isWrite, kind = "collection", name }: Target): Readonly
   { kind, name, isWrite, call }
 ]
 
-/** The entries of users are in `Store`. Without that service, there are none. */
+/**
+ * Reads the rights that are stored for a user. They are in the service `Store`. Without that service, there are none.
+ */
 const entryOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
   Effect.flatMap(Effect.serviceOption(Store), (store) =>
     Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value)
@@ -53,7 +58,7 @@ export const rightsOf = (caller: Restricted): Effect.Effect<Option.Option<Rights
     ? entryOf(caller.user)
     : Effect.map(entryOf(caller.user), (entry) => Option.some(allOf([caller.rights, Option.getOrUndefined(entry)])))
 
-/** A visitor without a login may have the right once logged in. */
+/** A caller who has not logged in gets `Unauthenticated` instead of `Denied`, because a login may give it the right. */
 const refusalOf = (user: string, message: string): StoreError =>
   user === nobody ? unauthenticated(message) : denied(message, { code: "MissingRight" })
 
@@ -66,7 +71,7 @@ const check = (caller: Restricted, needs: ReadonlyArray<Need>): Effect.Effect<vo
         return Effect.fail(refusalOf(caller.user, missingRight(caller.user, missing)))
       })
 
-/** Fails with `Denied` if the caller has no right for which it would need a session. */
+/** Fails with `Denied` unless the caller may write or lock something. Other callers have no use for a session. */
 export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(currentCaller, (caller) => {
   if (caller._tag === "Administrator") return Effect.void
   return Effect.flatMap(rightsOf(caller), (found) => {
@@ -122,8 +127,9 @@ const untilLossOfRight = <A, E, R>(
  *   lost the right.
  * - In another store: a transaction there can't read the rights. They are checked first. If `call` runs inside a
  *   transaction, each attempt checks them again.
- * - Outside of transactions: there are no attempts. So a call that waits is interrupted when the user loses the right.
- *   Its result may come before that interruption, so a lease is checked once more.
+ * - Outside of transactions: the right is checked first, and a call that waits is interrupted when the user loses the
+ *   right. The call may finish just before that interruption, so if its result is a lease, the right is checked once
+ *   more.
  */
 export const permitted = <A, E>(
   caller: Caller,
@@ -143,7 +149,7 @@ export const permitted = <A, E>(
 /** Checks the right of the user, then runs a part of a call. */
 export type Permit = <A, E>(run: Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
 
-/** Does nothing without the right. */
+/** Runs `run` if the user has the right. Otherwise it succeeds without doing anything. */
 export const ifPermitted = (permit: Permit, run: Effect.Effect<unknown, StoreError, any>) =>
   Effect.catchIf(Effect.asVoid(permit(run)), isDenial, () => Effect.void)
 
@@ -166,7 +172,10 @@ const interruptedBy = <A, E, R>(
     return yield* error !== undefined && Exit.hasInterrupts(exit) ? Effect.fail(error) : exit
   })
 
-/** The stream fails when the user loses the right. It has nothing that was written at that moment or later. */
+/**
+ * Lets a user read a stream only while it has the right. The stream fails when the user loses the right, and emits
+ * nothing that was written at that moment or later.
+ */
 export const permittedStream = <A>(
   caller: Caller,
   target: Target,

@@ -42,7 +42,7 @@ export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Pr
   return duplicateProblem(identities)
 }
 
-/** Returns the problem if two clients have the same token. An empty one lets nobody in, so it does not count. */
+/** Returns a problem if two entries have the same token. Empty tokens are ignored, because they let nobody in. */
 export const duplicateProblem = (identities: Identities): Problem | undefined => {
   const hashes = new Set<string>()
   for (const [identity, token] of tokensOf(identities)) {

@@ -1,6 +1,6 @@
 /**
- * Writes the audit log of a server: who has changed which collections. A record is part of the commit that it
- * describes.
+ * Writes the audit log of a server: who has changed which collections. The server adds a record to each commit that
+ * changes a collection, so the change and its record take effect together.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -32,7 +32,10 @@ export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> =
   return yield* base.operation("audit", (tx) => base.values.registerSchema(tx))
 })
 
-/** Returns the store with a record of each commit. `user`: `undefined` for an administrator. */
+/**
+ * Wraps a backend so that its commits also append their records to the audit log. `user` is `undefined` for an
+ * administrator.
+ */
 export const withAuditLog = (
   backend: Backend["Service"],
   user: string | undefined,
@@ -40,7 +43,7 @@ export const withAuditLog = (
 ): ServedStore => {
   const recorded = (request: CommitRequest, nowMillis: number): CommitRequest => {
     const collections = namesOf(request.writes)
-    // A store refuses writes without an id.
+    // A request without an id gets no record. If it has writes, the store refuses it anyway.
     if (request.id === undefined || collections.length === 0) return request
     const cleanupOf = cleanedUp(request.writes).filter((owner) => owner !== user)
     const commit: typeof Commit.Type = {
@@ -71,7 +74,7 @@ export const withAuditLog = (
   }
 }
 
-/** The users whose cleanup actions some writes finish. */
+/** Returns the users whose cleanup actions these writes delete. A process deletes such an action when it has run it. */
 const cleanedUp = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
   const { cleanup } = Cells.prefixes
   const owners = writes.flatMap((write) => {
@@ -119,7 +122,9 @@ const nameOf = (start: Key, end: Key = successor(start)): string | undefined => 
   }
 }
 
-/** Returns the store of the context with a record of each commit, for administrators who use it within the server. */
+/**
+ * Returns the backend of the context, wrapped by `withAuditLog`. It is for administrators who act inside the server.
+ */
 export const audited: Effect.Effect<Backend["Service"], StoreError, Backend | Scope.Scope> = Effect.gen(function* () {
   const backend = yield* Backend
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)

@@ -8,7 +8,8 @@
  * - **A turn** is only for a user who may write all its keys.
  * - **The keys of recent commits** are only those that the user may read, and none if the rights have changed. The client
  *   then drops its read cache.
- * - **A stream of changes** has only what the user may read. It begins anew when the rights change.
+ * - **A stream of changes** has only what the user may read. When the rights change, the server restarts it with the
+ *   new ones.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -31,7 +32,10 @@ import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict }
 import { rights } from "./Rights.ts"
 import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
-/** The rights of a user at a version. 0: they have never been set. */
+/**
+ * The rights of a user, as the server has last read them. `version` is that of the cell with the rights: 0 if there is
+ * no such cell, and -1 if the server has yet to read it.
+ */
 interface KnownRights {
   readonly version: Version
   readonly access: Access
@@ -41,7 +45,9 @@ interface KnownRights {
 
 const unknownRights = (user: string): KnownRights => ({ version: -1, access: new Access(user, noRights), sameUpTo: -1 })
 
-/** Returns the store as `user` may use it. `store` is the same one, and contains the collection of rights. */
+/**
+ * Returns `backend` as `user` may use it. `store` is opened on the same backend, and is used to read the user's rights.
+ */
 export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): ServedStore => {
   /** The key of the user's rights in the store. */
   const rightsKey = encode([rights.name, true, user])
@@ -71,13 +77,15 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, rightsKey] })
       const cells = reply.cells.slice(0, -1)
-      // The read has fetched the rights, too. If it was at an older version, they may be outdated, so read them again.
+      // The read has also fetched the cell with the rights. If that is unchanged, `known` is still right. A read of an
+      // older version (`at`) proves nothing about the present rights, so then they are always read again.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
       const { access } = isSame ? known : yield* latest
       if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
       const key = access.unreadableKey(request)
       if (key !== undefined) return yield* Effect.fail(StoreError.make(denied(user, key)))
-      // Keys that have changed since the version that the client knows. Leave out those that the user may not read.
+      // `changed` lists the keys that have changed since the version that the client knows. Leave out those that the
+      // user may not read.
       if (typeof reply.changed !== "object") return { ...reply, cells }
       const changed = reply.changed.filter((each) => access.mayRead(each))
       return { ...reply, cells, changed }
@@ -99,12 +107,13 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     })
 
   /**
-   * Returns the reply that the user gets for a commit. A conflict on the rights shows that `known` is outdated. Its key
-   * is left out, because the user has not read it.
+   * Returns the reply that the user gets for a commit. If the commit has conflicted on the cell with the rights,
+   * `known` is outdated and is dropped. The user's reply does not name that key, because only the server has read it.
    */
   const answer = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
     if (verdict._tag !== "Allowed") {
-      // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
+      // The store got a seal in place of this request (`withoutEffect`). If its reply is no conflict, an earlier copy
+      // of the commit may have taken effect while the user still had the right. So the user gets that reply.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
       if (verdict._tag === "TooManySessions") return beyondLimit(tooManySessions(user))
       const { key } = verdict
@@ -126,7 +135,10 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
   }
 }
 
-/** Decides on each commit of a batch. `access` is `undefined` if it allows them all. Reads at most once. */
+/**
+ * Decides for each commit of a batch whether the user may make it. `access` is `undefined` if the caller has checked
+ * already that it allows all these commits. Costs at most one read.
+ */
 const verdictsOn = (
   backend: Backend["Service"],
   user: string,
@@ -159,7 +171,10 @@ const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => (
   exceeded: { limit, max, actual: max + 1 }
 })
 
-/** Returns the keys of recent commits that the user may read. Returns no commit if the rights may have changed. */
+/**
+ * Returns the keys that the commits between `from` and `to` have changed, as far as the user may read them. Returns an
+ * empty list if the rights may have changed, so that the client drops its read cache.
+ */
 const readableKeys = (
   backend: Backend["Service"],
   rightsKey: Key,
@@ -170,7 +185,8 @@ const readableKeys = (
 ): RecentKeys => {
   const { access, sameUpTo, version } = known
   if (version < 0 || version > from) return []
-  // The client names `from`, so the rights may have changed before it.
+  // `known` is only certain up to `sameUpTo`, and the client may ask for a later `from`. So also look at the commits in
+  // between, for a change of the rights.
   const first = Math.min(from, sameUpTo)
   const commits = recentKeysOf(backend)(first, to, channels && [...channels, prefixOf(rightsKey)])
   if (commits.length === 0 || commits.some((keys) => keys.includes(rightsKey))) return []
@@ -178,14 +194,20 @@ const readableKeys = (
   return commits.slice(from - first).map((keys) => keys.filter((key) => access.mayRead(key)))
 }
 
-/** Returns `changes` for the user. Each stream also follows the user's rights, and begins anew when they change. */
+/**
+ * Returns the method `changes` of the user's store. Each stream also watches the cell with the user's rights. When that
+ * changes, the stream subscribes again with the new rights, from the version that it has reached.
+ */
 const readableChanges = (
   backend: Backend["Service"],
   user: string,
   rightsKey: Key,
   latest: Effect.Effect<KnownRights, StoreError.StoreError>
 ): Backend["Service"]["changes"] => {
-  /** `changedAt`: the version of a commit of the rights that this stream has met. Removed rights have no version. */
+  /**
+   * `changedAt` is the version of the last change of the rights that this stream has seen. It is needed if the rights
+   * were removed, because a cell that is absent has version 0.
+   */
   const changes = (request: ChangesRequest, changedAt: Version = 0): Stream.Stream<Change, StoreError.StoreError> =>
     Stream.unwrap(
       Effect.map(latest, ({ access, version: stored }) => {
@@ -211,7 +233,7 @@ const readableChanges = (
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
         return backend.changes({ ...request, ranges }).pipe(
           Stream.takeWhile(isUpToDate),
-          // The rights may have changed in a gap.
+          // The rights may have changed during a gap, so subscribe again after one.
           Stream.takeUntil((change) => change._tag === "Gap"),
           Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
           Stream.map((change) => withoutKey(change, rightsKey)),
@@ -225,8 +247,9 @@ const readableChanges = (
 }
 
 /**
- * Takes the place of a refused request. With `seal`, the store commits nothing under its id, now or later. Requests that
- * depend on it have no effect either. If it is a copy of one that took effect, the store says so.
+ * Returns the request that the store gets in place of a refused one: a seal. The store then commits nothing under that
+ * id, now or later, and so requests that depend on it have no effect either. If an earlier copy of the request has
+ * taken effect, the store's reply says so.
  */
 const withoutEffect = (request: CommitRequest): CommitRequest => ({
   ...request,
@@ -236,6 +259,7 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
   ...(request.id !== undefined && { seal: true as const })
 })
 
+/** Hides the changes of `cell`, which has the user's rights, from the user. */
 const withoutKey = (change: Change, cell: Key): Change => {
   // The rights may have changed in this gap, so nothing tells what the user has missed.
   if (change._tag === "Gap" && change.collections?.some((prefix) => cell.startsWith(prefix)) === true)
@@ -245,7 +269,10 @@ const withoutKey = (change: Change, cell: Key): Change => {
   return changes.length > 0 ? { ...change, changes } : { _tag: "Progress", version: change.version }
 }
 
-/** Reading an index that is not built, or far behind, writes to it. So a user who may only read must hear why that fails. */
+/**
+ * Words the error for a denied write. A read of an index that is not built, or is far behind, writes to that index. A
+ * user who only meant to read would not understand a denied write, so this case has its own message.
+ */
 const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
   const [, map] =
     /^\((".*"), null, (?:\d+n|"(?:indexes|todo|stale|build|flaw|totalShare|totalCount|totalSum)")/.exec(format(key)) ??
@@ -272,7 +299,10 @@ const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice
   ]
 ]
 
-/** The first keys of ranges that no right covers: those of a backup or a restore, and of an export of everything. */
+/**
+ * The wording for reads of very wide ranges, by the first key of the range. A backup, a restore or an export of
+ * everything reads such a range, and no right of a user covers it.
+ */
 const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
   ["", ["the whole store", "Only an administrator may"]],
   [SystemKeys.perCollection.schemas, ["all collections at once", "Name those that you may read"]],

@@ -1,8 +1,11 @@
 /**
- * A client process of a fault run (`stackChaos.ts`): `clientWorker.ts NAME URL SEED SCHEME [LEASE]`. It has a client of
- * the whole store, and a typed one whose address has that scheme. Each holds a lock, works and places orders until the
- * process is killed. For each fault, it opens two more of each kind whose first server is the one that fails: one
- * before, one after.
+ * A client process of a fault run (`stackChaos.ts`): `clientWorker.ts NAME URL SEED SCHEME [LEASE]`.
+ *
+ * It has two kinds of clients: one of the raw store, and one with typed handles, which connects by SCHEME (`weft` or
+ * `ws`). One client of each kind lives as long as the process. It holds a lock, handles work and places orders.
+ *
+ * For each fault, the process opens two more clients of each kind, one before the fault and one after it. The first
+ * address that these clients try is that of the server which fails.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -39,9 +42,15 @@ export type Told =
 
 const [, , name = "", url = "", seed = "1", scheme, leaseMillis] = process.argv
 
-/** Average time between two orders of a client, in milliseconds. On a machine that the load saturates, stalls would measure the machine. */
+/**
+ * Average time between two orders of a client, in milliseconds. The load is light on purpose. If it saturated the
+ * machine, the run would measure the machine's speed instead of the time of a failover.
+ */
 const paceMillis = 800
-/** Few enough for some conflicts, but their backoff must not hide the time of a failover. */
+/**
+ * The number of accounts. It is low enough to cause some conflicts, but not so low that the backoff after conflicts
+ * would hide the time of a failover.
+ */
 const accounts = 64
 
 const prng = new Prng(Number(seed))
@@ -69,9 +78,9 @@ const placeOrder = Effect.fnUntraced(function* ({ kind, place }: Application, cl
 })
 
 /**
- * Measures one fault. Of each kind, it opens an *old* client before the fault, which holds a lock, and a *new* one
- * after it. Each then places one order. `fault` runs when the old clients hold their locks, and ends when the fault has
- * happened.
+ * Measures one fault. For each kind of client, it opens an *old* client before the fault, which holds a lock, and a
+ * *new* client after the fault. Each then places one order. The effect `fault` is run once the old clients hold their
+ * locks. It must end when the fault has happened.
  */
 const visit = Effect.fnUntraced(function* (url: string, fault: Effect.Effect<unknown>) {
   const probed = yield* Deferred.make<number>()
@@ -97,6 +106,7 @@ const visit = Effect.fnUntraced(function* (url: string, fault: Effect.Effect<unk
 const main = Effect.gen(function* () {
   const commands = yield* Queue.unbounded<Command>()
   process.on("message", (command: Command) => Queue.offerUnsafe(commands, command))
+  // Tells the parent that the last command is done, and waits for its next command.
   const next = Effect.andThen(tell({ _tag: "Done" }), Queue.take(commands))
   const [ofStore, ofTyped] = [yield* Layer.build(onStore.connect(url)), yield* Layer.build(typed.connect(url))]
   const use = Effect.provideContext(Context.merge(ofStore, ofTyped))

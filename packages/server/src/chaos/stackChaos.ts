@@ -20,23 +20,26 @@ export interface Options {
   /** Ends the run after so many faults of each kind, or after this time in milliseconds. There is at least one fault. */
   readonly faultsPerKind: number
   readonly millis: number
-  /** Of the clients' sessions, in place of the default. */
+  /** The lease of the clients' sessions, in milliseconds. `undefined` uses the default. */
   readonly leaseMillis: number | undefined
   readonly afterFault: () => void
   /** Kills all processes when it is aborted. */
   readonly signal: AbortSignal
 }
 
-/** A stall is the longest time that an order took during one fault, from its start until all its steps were done. */
+/**
+ * How long one kind of client has stalled during one kind of fault. The *stall* of a fault is the longest time that an
+ * order took during it, from the start of the order until all its steps were done.
+ */
 export interface Stalls {
   readonly fault: FaultKind
   readonly client: ClientKind
   readonly times: number
-  /** How often the server was the leader. */
+  /** How often the server that failed was the leader. */
   readonly ofLeader: number
   readonly medianMillis: number
   readonly longestMillis: number
-  /** Of clients that were opened during the fault, including the time to connect. */
+  /** The longest stall of the clients that were opened during the fault, including their time to connect. */
   readonly longestNewMillis: number
 }
 
@@ -100,7 +103,10 @@ class Run {
     await this.cluster.until(what, () => !this.isRight || this.clients.every(({ isBusy }) => !isBusy))
   }
 
-  /** The fault lasts until all clients have gone on. Then the server recovers. */
+  /**
+   * Lets one server fail. The fault lasts until all clients have completed their orders in spite of it. Then the server
+   * recovers.
+   */
   async fault(fault: FaultKind, atLeader: boolean): Promise<void> {
     const cluster = this.cluster
     await cluster.until("spare servers have loaded", () => cluster.members.every(({ isLoading }) => !isLoading))

@@ -3,7 +3,8 @@
  * that also adds a job, a message and a tuple. Whichever process handles one of these counts it. In the end, everything
  * must have been counted once.
  *
- * It exists twice, on the same data: for a client of the whole store, and for a client with typed handles.
+ * The application exists in two forms, which share their data: `onStore` for a client of the raw store, and `typedOver`
+ * for a client with typed handles.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -85,7 +86,10 @@ export interface Application {
   readonly holding: (name: string, work: Work) => Work
 }
 
-/** A slow machine may be overloaded after a fault. The refused call has changed nothing, and its wait counts as a stall. */
+/**
+ * Retries a call while the server is overloaded, which can happen on a slow machine after a fault. A refused call has
+ * changed nothing. The time of the retries counts as part of the stall.
+ */
 const patiently = <A, R>(call: Effect.Effect<A, StoreError, R>) =>
   Effect.retry(call, { while: ({ reason }) => reason._tag === "Overloaded", schedule: Schedule.spaced(100) })
 
@@ -94,7 +98,7 @@ const applicationOn = (
   h: Pick<typeof offered, "add" | "counts" | "election" | "isHandled" | "locks" | "space" | "transfer">,
   workers: ReadonlyArray<Work>
 ): Pick<Application, "holding" | "place" | "work"> => {
-  /** Two transactions, so only the lock keeps an update from being lost. */
+  /** Increments a count by a read and a write in separate transactions, so only the lock prevents a lost update. */
   const countUnderLock = Effect.fnUntraced(
     function* (key: string) {
       const count = yield* patiently(h.counts.get(key))
@@ -104,9 +108,11 @@ const applicationOn = (
   )
   const handleTuple = Effect.gen(function* () {
     const { done, tuple } = yield* h.space.takeLeased([any])
-    // A tuple comes again only if its process has lost its lease, which no fault may cause.
+    // The tuple is counted in a commit of its own, before `done`. It would be delivered again only if this process lost
+    // its lease, and no fault of a server may cause that.
     yield* patiently(h.add(once("tuple", tuple[0])))
-    // The session may end before a server confirms this. If the tuple comes again then, the ledger finds it counted twice.
+    // The session may end before a server has confirmed `done`. It is safe to ignore that here: if the tuple is then
+    // delivered again, the check at the end of the run finds that it was counted twice.
     yield* Effect.catchIf(
       done,
       ({ reason }) => reason._tag === "CommitUnknown",
@@ -139,7 +145,10 @@ export const onStore: Application = {
   ])
 }
 
-/** It handles no messages, because only a transaction can take and count one in one step. */
+/**
+ * The application with typed handles. It handles no messages, because taking and counting a message in one step needs a
+ * transaction, which such a client can't run.
+ */
 export const typedOver = (scheme: "weft" | "ws"): Application => ({
   kind: "typed",
   connect: (url) => Client.layer(offered, url.replace("weft", scheme)),
@@ -149,15 +158,16 @@ export const typedOver = (scheme: "weft" | "ws"): Application => ({
   ])
 })
 
-/** A journal has at most so many entries in flight. More could overload a slow machine. */
+/** The most publications that `keepJournal` has in flight. More could overload a slow machine. */
 const entriesInFlight = 4
 
 /** Time between two entries of a journal, in milliseconds. */
 const journalMillis = 300
 
 /**
- * Publishes the numbers from 0 on until `isOver`, without waiting for the responses, and listens to the topic meanwhile.
- * Returns those that it has published, and those that it has heard up to the last one.
+ * Tests the order of pipelined calls. Publishes the numbers 0, 1, 2 and so on to the topic `journal` until `isOver`,
+ * without waiting for each response, and listens to that topic meanwhile. A final -1 ends the listening. Returns the
+ * numbers that it has published, and those that it has heard.
  */
 export const keepJournal = Effect.fnUntraced(function* (name: string, isOver: () => boolean) {
   const own = remote.journal.messages({ from: "start" }).pipe(

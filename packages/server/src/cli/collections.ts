@@ -41,7 +41,7 @@ export const readable: typeof Catalog.list = Effect.catchIf(
   })
 )
 
-/** Collections that an error names. */
+/** The most collections that an error message lists. */
 const maxNamed = 12
 
 /** The command that prints a collection. */
@@ -79,8 +79,8 @@ export const open = <const K extends Kind>(
   })
 
 /**
- * Fails for collections that the command line can only read. Their applications check values in ways that are not
- * stored, so they might reject what it writes.
+ * Fails for a collection that the command line can only read. The application of such a collection has checks that are
+ * not stored with its Schema, so it might reject a value that the command line writes.
  */
 export const writable = <E extends Catalog.Entry>(entry: E): Effect.Effect<E, CliError.UserError> =>
   entry.readOnly === undefined
@@ -115,7 +115,8 @@ export const fromText = (what: string, schema: AnySchema, text: string): Effect.
         )
   }
   const plain = decode(text)
-  // JSON with a wrong mark is a mistake, not a string.
+  // If the text is JSON with a `"$weft"` mark (the type tag of `JsonCodec`) and does not fit, the user has made a
+  // mistake. Don't accept it as a plain string.
   if (Exit.isSuccess(plain) && (parsed === text || !text.includes('"$weft"'))) return Effect.succeed(plain.value)
   const [reason] = json.cause.reasons
   const why = reason?._tag === "Fail" ? reason.error.message : "it is invalid"

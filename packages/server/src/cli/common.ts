@@ -62,8 +62,9 @@ export const connectionTo = (url: string, { tlsCa, tlsCert, tlsKey, token }: Cre
 export const ownServer = `weft://127.0.0.1:${defaultPort}`
 
 /**
- * On the machine of a Raft server, `WEFT_STORE` names the node that the server runs. A command can't run the same node
- * again, so it asks the servers on the machines that are named there.
+ * Turns the value of `WEFT_STORE` into the address that a command uses. On the machine of a Raft server, that variable
+ * has the `raft:` address of the node that the server runs. A command can't run the same node a second time. So it
+ * connects to the servers on the hosts which that address names. Other addresses stay as they are.
  */
 export const inEnvironment = (store: string): string => {
   if (!store.startsWith("raft:")) return store
@@ -71,7 +72,7 @@ export const inEnvironment = (store: string): string => {
   const settings = new URLSearchParams(query)
   const members = Array.from(nodes.matchAll(/=([^=,]+:\d+)/g), ([, address]) => address!)
   const named = [...members, ...(settings.get("join")?.split(",") ?? []), ...settings.getAll("listen")]
-  // A node that has joined is not among the addresses that it was given.
+  // With `join`, the address lists only the other members, so add this machine.
   const hosts = [
     ...named.map((address) => address.replace(/:\d+$/, "")),
     ...(settings.has("join") ? ["127.0.0.1"] : [])
@@ -114,7 +115,7 @@ export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journ
   }
 }
 
-/** How long a server may take to answer. It outlasts several failovers. */
+/** How long a server may take to answer. It is long enough for several failovers. */
 const timeout = "15 seconds"
 
 /** Says on stderr that a store takes long to open. */
@@ -161,10 +162,16 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
   ).pipe(revealIf(target.reveal))
 })
 
-/** Precedes a command that destroys data. Such a command acts only on the place that it names, and follows no move. */
+/**
+ * Run this before a command that destroys data. It fails if the store has moved to another place. Such a command must
+ * act only on the place that the user has named, instead of following the move.
+ */
 export const onlyInNamedPlace = refuseIfMoved(Store)
 
-/** The message of a store's error for somebody who can't call `Store.outcome`. */
+/**
+ * Words a store's error for the command line. The usual message of `CommitUnknown` advises `Store.outcome`, which only
+ * a program can call.
+ */
 const messageOf = ({ reason }: StoreError): string =>
   reason._tag === "CommitUnknown"
     ? "The store did not confirm the change in time. It took effect completely, or not at all, or still will. Look at the data before you retry the command."
@@ -178,7 +185,10 @@ export const showStoreError = <A, E, R>(self: Effect.Effect<A, E | StoreError, R
     (error) => Effect.fail(new CliError.UserError({ cause: error, userMessage: escaped(messageOf(error)) }))
   )
 
-/** Ends the `Effect.fnUntraced` of a command that needs its store from beginning to end. */
+/**
+ * Runs a whole command with its store open, and shows the store's errors. Pass it as the last argument of the command's
+ * `Effect.fnUntraced`.
+ */
 export const inStore = <A, E, R>(self: Effect.Effect<A, E | StoreError, R>, options: Target) =>
   showStoreError(onStore(options, self))
 

@@ -2,8 +2,9 @@
  * The session of a client that has no store. It is in the store like any other, and the client renews it by calls to
  * whichever server it talks to. So it ends with the client, and not with a server or a connection.
  *
- * The client counts its lease from the moment at which it sent the last renewal that was answered. Observers count from
- * a later moment. So the client interrupts its work before anybody else gets its locks.
+ * The client counts its lease from the moment at which it sent the last renewal that was answered. Other processes
+ * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
+ * anybody else gets its locks.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -20,7 +21,7 @@ import { background, type Fork } from "./background.ts"
 import { CallIds, RandomNames } from "./calls/CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 
-/** The session whose name the calls of a fiber carry. */
+/** The session under which a fiber's calls run. Each of these calls has the session's name in a header. */
 export const UnderSession = Context.Reference<ClientSession | undefined>("@weft/server/UnderSession", {
   defaultValue: () => undefined
 })
@@ -29,7 +30,10 @@ const defaultStore = "@weft/Store/default"
 
 /** What sessions need of their connection. */
 export interface Connection {
-  /** Sends a call that no limit holds back. `collections/locks/sessionTable.ts` has the calls of sessions. */
+  /**
+   * Sends a call that neither `maxCalls` nor the send window holds back. `collections/locks/sessionTable.ts` defines
+   * the calls of sessions.
+   */
   readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
   readonly retry: Schedule.Schedule<unknown>
   readonly grace: Grace
@@ -50,7 +54,10 @@ export class ClientSession extends SessionEnd {
   leaseMillis = timeoutsOf().leaseMillis
   /** Whether a server has confirmed the session. */
   isOpen = false
-  /** Whether a server has said that the session is gone or outdated. Otherwise no server has answered for a lease. */
+  /**
+   * Whether the session has ended because a server has said that it is gone, or *outdated*: from an earlier epoch of
+   * the store. It is `false` if the client has given up because no server has answered for the time of a lease.
+   */
   isEndedByStore = false
   #isOutdated = false
   #isStopped = false
@@ -91,8 +98,9 @@ export class ClientSession extends SessionEnd {
   }
 
   /**
-   * Starts idempotent calls that give something up, and repeats them until they are answered. If that takes a lease, or
-   * they fail in a way that `isHarmless` does not accept, the session ends, which releases everything.
+   * Starts, in the background, an idempotent call that gives something up, such as the release of a lock. Retries it
+   * until a server answers. If that takes longer than a lease, or if the call fails with an error that `isHarmless`
+   * does not accept, this ends the whole session, which releases everything.
    */
   settle<A, E>(
     self: Effect.Effect<A, E>,
@@ -109,7 +117,10 @@ export class ClientSession extends SessionEnd {
     )
   }
 
-  /** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
+  /**
+   * Waits for a fiber that `settle` has started, but at most for the grace period (`Grace`). So a program can end even
+   * while its server does not answer.
+   */
   withinGrace(settled: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> {
     return Effect.asVoid(this.connection.grace.waitUnlessDown(Fiber.await(settled)))
   }
@@ -124,19 +135,22 @@ export class ClientSession extends SessionEnd {
     return Effect.andThen(Effect.andThen(ended, idle), this.close)
   }
 
-  /** Ends the session, or its opening. */
+  /** Ends the session in this client. Callers that still wait for it to open fail with `error`. */
   abandon(error: StoreError): void {
     Deferred.doneUnsafe(this.#opened, Effect.fail(error))
     this.end(error.reason.message)
   }
 
-  /** Ends the session because the client ends. That costs its jobs and items no attempt, unless the lease was lost before. */
+  /**
+   * Ends the session because the client is shutting down. Its jobs and items then go back to their queues without
+   * counting as a failed attempt, unless the lease was lost before.
+   */
   stop(error: StoreError): void {
     this.#isStopped = !this.isLost()
     this.abandon(error)
   }
 
-  /** If no server answers, the session expires like that of a dead client. */
+  /** Tells a server to remove the session. If no server answers, the session expires like that of a dead client. */
   readonly close: Effect.Effect<void> = Effect.suspend(() =>
     this.isOpen
       ? Effect.ignore(this.connection.grace.waitUnlessDown(this.#call("close", { isStopped: this.#isStopped })))
@@ -150,8 +164,8 @@ export class ClientSession extends SessionEnd {
   }
 
   /**
-   * Whether the lease is over by the wall clock. The machine may have slept, which the timer of the lease does not notice,
-   * or its clock may have been set.
+   * Whether the lease is over according to the wall clock. If the machine has slept, the lease is really over, although
+   * its timer has not noticed. But the wall clock may also just have been changed, so this is only a suspicion.
    */
   mayBeOver(): boolean {
     return this.connection.clock.currentTimeMillisUnsafe() - this.#heardMillis > this.leaseMillis
@@ -161,15 +175,16 @@ export class ClientSession extends SessionEnd {
     return steadyMillis(this.connection.clock)
   }
 
-  /** Ends the session when no renewal has been answered for a lease. */
+  /** Opens the session and keeps renewing it. Ends it when no renewal has been answered for the time of a lease. */
   readonly #openAndRenew = (givenMillis: number | undefined) =>
     Effect.gen({ self: this }, function* () {
       const sentMillis = this.#now()
       const { leaseMillis, version } = yield* this.#call("open", { leaseMillis: givenMillis })
       this.#version = version
       this.leaseMillis = leaseMillis
-      // The call may have waited for a connection, or for its response, and the rest of the lease may be too short for
-      // a renewal. The session then counts as open only after its first renewal, which gets a whole lease.
+      // If opening took long, for example because the call waited for a connection, too little of the lease may be left
+      // for a renewal. In that case the session counts as open only after a first renewal, which is sent at once and
+      // may take a whole lease.
       const isLate = this.#now() - sentMillis > leaseMillis / 4
       if (!isLate) this.#confirm()
       const sinceMillis = isLate ? this.#now() : sentMillis

@@ -80,7 +80,7 @@ export interface RemoteShape {
   readonly weftVersion: string
   /**
    * Calls an operation that has one result, or collects the elements of a stream. Upkeep, such as a release, does not
-   * count towards `maxCalls`, and no lock fences it.
+   * count towards `maxCalls`, and is sent even if the caller has lost its locks.
    */
   readonly call: (tag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /**
@@ -175,13 +175,16 @@ export const make = (
   })
 
 /**
- * Whether a new wait or stream retries after an error. It does after each transient error, except if `maxCalls` refuses
- * its first call. If such callers waited, too, any number of them could pile up despite that limit.
+ * Whether a wait or a stream should retry after an error. It does after each transient error, with one exception: if
+ * `maxCalls` has refused its first call. If such callers retried, any number of them could pile up despite that limit.
  */
 export const unlessTooMany = (error: unknown, isFirst: boolean): boolean =>
   isTransient(error) && !(isFirst && isRefusedBy(error, "maxCalls"))
 
-/** Opens a stream again until it has an element. From then on, only `resume.ts` knows where to go on. */
+/**
+ * Reopens a stream after transient errors, until its first element has arrived. After that, it must go on from its last
+ * element instead of starting over, which `calls/resume.ts` does.
+ */
 const untilBegun = <A, E>(self: Stream.Stream<A, E>, outages: Outages): Stream.Stream<A, E | StoreError> =>
   Stream.suspend(() => {
     let hasBegun = false
@@ -195,15 +198,16 @@ const untilBegun = <A, E>(self: Stream.Stream<A, E>, outages: Outages): Stream.S
     )
   })
 
-/** A remote call can't join a transaction, so there it is a defect. */
+/** Makes a call die if it is started inside a transaction, because a remote call can't join one. */
 const outsideTransaction =
   <A>(tag: string, start: (fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A, StoreError>): typeof start =>
   (fiber) =>
     isInTransaction(fiber.context) ? Effect.die(new NamespaceMismatch(tag, Remote.key)) : start(fiber)
 
 /**
- * Ends a call when the caller loses a lock or a lease that it holds now. A finalizer that runs after the loss may still
- * make calls.
+ * Returns an effect that ends when the fiber loses a lock or a lease that it holds now, or `undefined` if it holds
+ * none. The fiber's call gives up at that moment. Sessions that are lost already don't count, so a finalizer that runs
+ * after the loss can still make calls.
  */
 const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | undefined => {
   const all = fiber.getRef(HolderSessions)
@@ -224,15 +228,18 @@ const undoing = (
   const mayBeForgotten = (sinceMillis: number) =>
     connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
 
-  /** Undoes a take that got no response, as soon as a server answers. Its caller can then take again. */
+  /**
+   * Undoes a take that got no response, as soon as a server answers. It then fails with `Unavailable`, so that the
+   * caller can safely take again. If the undo is not certain, it fails with the original `error`.
+   */
   const undoUnknown = (tag: string, id: CallId, sinceMillis: number, error: StoreError) =>
     Effect.flatMap(Effect.isSuccess(outages.retry(askRequeue(tag, id))), (isUndone) =>
       Effect.fail(isUndone && !mayBeForgotten(sinceMillis) ? notAnswered(tag, "its time was over") : error)
     )
 
   /**
-   * The caller of a take was interrupted. Until the server has answered, it may have taken something. An interrupted
-   * caller sees no errors, so a failure is logged, too.
+   * Asks the server to put back what a take has taken, because the result will not reach the caller. Usually that
+   * caller was interrupted. It then sees no errors, so a failure of the requeue is also logged.
    */
   const requeue = (tag: string, id: CallId, sinceMillis: number, lost: (loss: string) => StoreError) => {
     const warn = (why: string) =>
@@ -264,8 +271,9 @@ const undoing = (
 }
 
 /**
- * Returns what a write does when its caller is interrupted. If it was sent, it may take effect, so the interruption
- * waits for its outcome during the grace. Otherwise it ends at once, and is never sent.
+ * Returns what a write does when its caller is interrupted. A write that was sent may still take effect, so the
+ * interruption waits for its outcome, at most for the grace period (`Grace`). A write that was not sent ends at once,
+ * and is never sent.
  */
 const finishing =
   (grace: Client["grace"], wasSent: () => boolean): Call["afterInterrupt"] =>
@@ -274,7 +282,7 @@ const finishing =
     return wasSent() ? grace.wait(noted, Effect.void) : Effect.void
   }
 
-/** Returns the function that sends calls with an id, so that they take effect once. */
+/** Returns the function that sends writes and takes. Each gets an id, so it takes effect once even if it is retried. */
 const writer = (
   client: Client,
   connection: Connection,
@@ -297,8 +305,10 @@ const writer = (
     if (isMutation && !isTransaction) return Effect.fail(noMutation(tag))
     const { ids, requeue, undoUnknown } = isMutation ? ofMutations : ofCalls
     const id = ids.next()
-    // A take that waits may be open for hours, so its age says nothing.
+    // `sinceMillis` tells later whether the servers may have forgotten the call. That works only for a take that
+    // returns at once. A take that waits may have been open for hours before it took anything.
     const sinceMillis = mode === "take" ? connection.clock.currentTimeMillisUnsafe() : Number.POSITIVE_INFINITY
+    // Why this client or the server could not read the other's message, if that has happened.
     let misunderstanding: string | undefined
     let isRequeued = false
     let wasSent = false
@@ -327,7 +337,8 @@ const writer = (
         })
       )
     }
-    // A take that is interrupted while it waits for the snapshot is requeued, too.
+    // `live.write` also waits until the live queries show the change. The handlers below surround that wait, so a take
+    // that is interrupted during it is requeued, too.
     const sent = live.write(isUpkeep ? undefined : store, fiber, send)
     const isUnanswered = (error: StoreError) =>
       error.mayHaveTakenEffect && misunderstanding === undefined && fiber.getRef(IsPatient)
@@ -350,7 +361,7 @@ const writer = (
   }
 }
 
-/** Whether the server has read or taken too much for one response. */
+/** Whether a call has failed because its result is too long for one response. */
 export const isTooLong = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
 

@@ -113,11 +113,14 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     limits,
     failoverMillis: failoverMillis(),
     clock,
-    // The server checks the fence for its clients, which have neither the right to read it nor the next address.
+    // The server follows a move of its store for all its clients. They could not do that themselves, because they may
+    // not read the move's fence, and don't have the address of the new place.
     followsMoves: true
   }
 
-  // A new epoch may follow a loss, or a move to a place with other limits. An engine reads in each epoch before it writes.
+  // The client calls `Store.open` again when it sees a new epoch, because the store may have lost commits, or have
+  // moved to a place with other limits. It is enough to look for that in reads and changes: an engine always reads in
+  // an epoch before it writes there.
   const reopening = Semaphore.makeUnsafe(1)
   const reopen = Effect.flatMap(Effect.suspend(open), (opened) => {
     capabilities.limits = opened.limits
@@ -154,19 +157,29 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
 type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>
 
-/** Returns a result once the client knows the store in the epoch of its version. */
+/**
+ * Passes on the result of a read at `version`. If that version is in a new epoch, it first calls `Store.open` again.
+ */
 type After = <A>(version: Version, result: A) => Effect.Effect<A, StoreError>
 
-/** Counts as a lost response, so the read is sent again. */
+/**
+ * The error for a server that lags behind. It looks like a lost response on purpose, so that the read is sent again.
+ */
 const serverBehind = new RpcClientError({
   reason: new RpcClientDefect({ message: "the server is behind the last one", cause: undefined })
 })
 
-/** If servers read locally, the next one may be behind the last one. The client then tries the others. */
+/**
+ * Rejects a read whose version is lower than one that the client has `seen`. That can happen after a failover, if Raft
+ * servers answer reads from their own copy. The client then leaves this server, and tries another.
+ */
 const notBehind = <E>(read: Effect.Effect<ReadResponse, E>, seen: Version, leave: Effect.Effect<void>) =>
   Effect.tap(read, ({ version }) => (version < seen ? Effect.andThen(leave, Effect.fail(serverBehind)) : Effect.void))
 
-/** The engine sends a batch again for some seconds after `CommitUnknown`. Each of these calls has so many milliseconds. */
+/**
+ * After `CommitUnknown`, the engine sends the same batch again for some seconds. Each of these further calls has this
+ * time limit in milliseconds, instead of the whole `timeout`.
+ */
 const resendMillis = 1000
 
 const committer = <E>(
@@ -190,7 +203,8 @@ const committer = <E>(
       }
       return Effect.filterOrFail(
         ask(call, (sent) => send(requests, sent)),
-        // A copy without a response may have taken effect and been forgotten.
+        // After a lost copy, a reply such as `TooOld` does not prove that nothing was written. The lost copy may have
+        // taken effect, and the store may have forgotten that since.
         (replies) => !wasLost || !replies.some(rejectsOnlyThisCopy),
         () => unknownOutcome(requests, "the server has forgotten the first copy")
       )
@@ -198,9 +212,10 @@ const committer = <E>(
 }
 
 const changesOf = ({ client, listen }: Connection, request: ChangesRequest, after: After) => {
-  // After a lost connection, the stream resumes from the last version that it was told. Without any `Progress`, that
-  // version could be too old for the store's log, and the gap would cost a stream of values its data. So such a stream
-  // gets occasional `Progress` even if its caller wants none.
+  // After a lost connection, the stream resumes from the last version that it has received. Without any `Progress`
+  // elements, that version could be older than the store's log. The stream would then get a `Gap`, and a caller that
+  // follows values would lose its data. So a stream with values gets an occasional `Progress` even if its caller has
+  // asked for none.
   const progress = request.values ? request.progress || undefined : request.progress
   const send = (from: ChangesRequest["from"], sent: Sent) =>
     Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), changeCodec.decode<Change>)
@@ -209,7 +224,10 @@ const changesOf = ({ client, listen }: Connection, request: ChangesRequest, afte
   return Stream.mapArrayEffect(changes, (some) => after(resume(undefined, some.at(-1)!), some))
 }
 
-/** The calls from whose responses the client learns the store's time, each sent once. The caller runs them at once. */
+/**
+ * Returns the functions that send one copy of `Store.open`, `Store.read` or `Store.commit`. Each also updates `clock`
+ * by the store's time in the response. It notes the time of sending when it is called, so run its effect at once.
+ */
 const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock, store: SeenStore) => ({
   sendOpen: (sent: Sent) => {
     const mark = clock.mark()
@@ -221,6 +239,8 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
   sendRead: (request: ReadRequest, asked: CacheRequest, sent: Sent) => {
     const mark = clock.mark()
     return Effect.flatMap(client("Store.read", { request, cache: asked }, sent), (response) => {
+      // The response is too large for one message. The server has sent a ticket, by which the client fetches it in
+      // chunks.
       if (typeof response === "string") {
         const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
         return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
@@ -237,7 +257,9 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
       clock.observe(response.nowMillis, mark)
       store.note(response.version, response.nowMillis)
       const replies = response.replies.map(replyCodec.decode<Reply>)
-      // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
+      // A relayed request is one that this process passes on for another client. The store may have known its id
+      // already, and then has not applied these writes, which the reply does not show. So the writes of such a batch
+      // don't go into the cache.
       const isRelayed = requests.some((request) => request.isRelayed)
       cache.addCommits(requests, isRelayed ? [] : replies, updateCodec.decode<CacheUpdate>(response), payload.cache)
       return replies
@@ -258,7 +280,9 @@ const clearingOnLoss = (
     })
 })
 
-/** Longest batch of commits in bytes. The rest of a message is for names and numbers. */
+/**
+ * The longest batch of commits, in bytes: half of a message. The other half leaves room for the overhead of encoding.
+ */
 const maxBatchBytes = maxFrameBytes / 2
 
 /**

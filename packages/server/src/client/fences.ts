@@ -39,7 +39,7 @@ const sessionOf = (fiber: Fiber.Fiber<unknown, unknown>, connection: Connection)
   return session?.connection === connection ? session : undefined
 }
 
-/** Returns the headers of a stream. It begins when its session is open, and no lock fences it. */
+/** Returns the headers of a stream, after waiting until the fiber's session is open. A stream has no fences. */
 export const streamHeaders = (
   fiber: Fiber.Fiber<unknown, unknown>,
   connection: Connection
@@ -51,8 +51,9 @@ export const streamHeaders = (
 }
 
 /**
- * Sends a call with `headers`, and those of the fiber's session and locks. If a lock is lost, the call ends as if
- * interrupted, like a transaction, and the lock's guard fails with `LockLost`.
+ * Sends a call with `headers`, plus the headers for the fiber's session and locks. If one of these locks is lost, the
+ * call ends as if it were interrupted, as a local transaction does. The effect that holds the lock then fails with
+ * `LockLost`.
  */
 export const withSessionHeaders = <A>(
   fiber: Fiber.Fiber<unknown, unknown>,
@@ -65,7 +66,8 @@ export const withSessionHeaders = <A>(
   const fences = all.length === 0 ? all : all.filter((fence) => fence.session.connection === connection)
   if (session === undefined) return fenced(fences, headers, send)
   const call = fenced(fences, { ...headers, [sessionHeader]: JSON.stringify(session.name) }, send)
-  // The call may have overtaken the one that opens the session.
+  // If the session is not confirmed yet, this call may reach the server before the call that opens the session. In that
+  // case, wait for the session and send it again.
   return session.isOpen ? call : Effect.catchIf(call, hasNoSession, () => Effect.andThen(session.opened, call))
 }
 

@@ -31,11 +31,14 @@ import type { Locks, Sessions } from "./locks/handlerTypes.ts"
 /** Requeues what a call has taken. */
 type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
 
-/** How a member requeues what a call has taken. */
+/** How `requeue` puts back what a call has taken from a member, if the result has not reached its caller. */
 export interface Requeuing {
-  /** Gets the text of `noteTaken`. */
+  /** Undoes the take. It gets the text that the take has passed to `ServerCall.noteTaken`. */
   readonly undo?: Undo | undefined
-  /** Default: `true`. An item of a queue goes back without the right, because it would be lost otherwise. */
+  /**
+   * Whether a requeue needs the right to write. Default: `true`. Queues set `false`, because the item would be lost if
+   * the user has lost its right since the take.
+   */
   readonly needsRight?: boolean | undefined
 }
 
@@ -48,18 +51,21 @@ export interface IdempotencyKey {
   readonly millis: number
 }
 
-/** What a server lends to an operation for one call. */
+/** What an operation can ask of the server while it runs for one call. */
 export interface ServerCall {
   /**
-   * Checks the caller's right. For operations that check their `own` right, and for streams that check the right again
-   * with what they read.
+   * Checks the caller's right. It is needed by operations with `right: "own"`, and by streams that check the right
+   * again for what they read.
    */
   readonly permit: Permit
   /** Streams the frames of a client's live queries in the store of the member. */
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
-  /** Returns `false` if this server does not have that stream. */
+  /** Adds and removes queries of a stream from `openLive`. Returns `false` if this server does not have that stream. */
   changeLive(change: Change): Effect.Effect<boolean>
-  /** Compares a client's signature of the member with the server's. */
+  /**
+   * Compares the member's Schemas, as a client describes them in `text`, with the server's
+   * (`protocol/calls/signatures.ts`).
+   */
   fitOf(text: string): Fit
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
@@ -77,9 +83,12 @@ export interface ServerCall {
   ifWriter(write: Effect.Effect<unknown, StoreError, any>): Effect.Effect<void, StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */
   check(condition: boolean): Effect.Effect<void, never, any>
-  /** The version of the member's store after which a stream begins that starts now. */
+  /** The present version of the member's store. A stream that starts now has the changes after it. */
   readonly version: Effect.Effect<number, StoreError, any>
-  /** Adds elements to a stream of the store's changes after `from`, which only tell how far the stream has come. */
+  /**
+   * Mixes positions into a stream of the changes after `from`. A position is an element, made by `elementAt`, that only
+   * tells the version which the stream has reached. So a client can resume a quiet stream without a gap.
+   */
   withPositions<A>(
     from: number,
     changes: Stream.Stream<A, StoreError, any>,
@@ -87,7 +96,10 @@ export interface ServerCall {
   ): Stream.Stream<A, StoreError, any>
   /** Requeues what the call with this id has taken from the member. */
   requeue(id: CallId, how?: Requeuing): Effect.Effect<void, StoreError, any>
-  /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */
+  /**
+   * Records a text that is needed to undo this take, if it does more than delete its items. A later `requeue` passes
+   * that text to `Requeuing.undo`, unless it is empty.
+   */
   noteTaken(taken: string): void
   /** Returns the handles of the members with a name. It checks no right. */
   named(name: string): ReadonlyArray<unknown>
@@ -97,18 +109,19 @@ interface Options<ES> {
   /** The errors of the operation besides `StoreError`. */
   readonly error?: ES | undefined
   /**
-   * Without this option, a server checks the right and runs the operation in one transaction. A call that writes stores
-   * its result there, so that it takes effect once. The transaction of a `wait` changes nothing.
+   * How the server runs the operation. By default, it checks the right and runs the operation in one transaction. A
+   * call that writes also stores its result in that transaction, so that it takes effect once. The transaction of a
+   * `wait` changes nothing.
    *
-   * `standalone`: outside of transactions, and again if the client retries. The server checks the right first, and
-   * interrupts a waiting call when the right ends.
+   * With `standalone`, the operation runs outside of transactions, and runs again if the client retries. The server
+   * checks the right first, and interrupts a waiting call when the user loses the right.
    */
   readonly runs?: "standalone" | undefined
   /** The right that a user needs. Default: `write` in the modes that write. `own`: the operation checks rights itself. */
   readonly right?: "read" | "write" | "own" | undefined
   /**
-   * Whether it keeps a session alive, or releases what the caller holds. Overload does not refuse it, and no lock fences
-   * it. It must not wait.
+   * Whether the operation keeps a session alive, or releases what the caller holds. It then runs even under overload,
+   * and even if the caller has lost its locks. It must not wait.
    */
   readonly isUpkeep?: boolean | undefined
 }
@@ -122,7 +135,9 @@ interface Described extends Options<Schema.Constraint> {
 export interface Call<in out P, out A, out E> extends Described {
   readonly mode: Exclude<Mode, "feed">
   readonly run: (payload: P, server: ServerCall) => Effect.Effect<A, E | ClockSkew | StoreError, any>
-  /** For an operation that writes, and has one outcome for all calls with the same key. */
+  /**
+   * Returns the idempotency key in a payload. Set it for a write whose calls with the same key all have one outcome.
+   */
   readonly keyOf?: ((payload: any) => IdempotencyKey) | undefined
 }
 
@@ -201,7 +216,7 @@ export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" |
   readonly name: string
   /** The body of its transaction, without `authorize`. */
   readonly body: (payload: P) => Effect.Effect<A, E | StoreError, any>
-  /** The option `lifetime`. `body` and `authorize` apply it themselves. */
+  /** The query's option `lifetime`, in milliseconds. `body` and `authorize` already enforce it. */
   readonly lifetimeMillis?: number | undefined
   /** Fails unless the caller may have the result of `body` at the same version. */
   readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
@@ -211,23 +226,25 @@ export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" |
 export interface Member {
   /** The name by which users have rights. */
   readonly name: string
-  /** Which kind of right users need. Default: that to a collection. */
+  /** Which kind of right users need. Default: the right to a collection. */
   readonly need?: Target["kind"]
-  /** `undefined` only for the member that compares signatures. */
+  /** The store that the member lives in. `undefined` only for the built-in member that compares signatures. */
   readonly store: StoreKey<any> | undefined
   readonly table: Table
   /** Only for a query. On a client, it has no body. */
   readonly query?: QueryBody<unknown, unknown, unknown> | undefined
-  /** Only for a function or a query. */
+  /**
+   * Describes the member's Schemas, so that a server can compare them with a client's. Only for a function or a query.
+   */
   readonly signature?: (() => Signature) | undefined
   /** Makes the handle of a client. `tag` is the name of the member in the record. */
   readonly client: (stub: Stub<any>, tag: string) => unknown
 }
 
-/** Stands for the handle `H` on a client. `Api.ts` makes declarations. */
+/** Describes a member to a client, which does not have the real handle `H`. `Api.ts` makes declarations. */
 export interface Declaration<out H, out O> {
   readonly name: string
-  /** As they were given. Pass them to the function that makes the real one. */
+  /** The options of the declaration, as they were given. Pass them to the function that makes the real handle. */
   readonly options: O
   readonly "~member": Member
   readonly "~handle"?: H
@@ -243,7 +260,10 @@ export interface Types<out T, out Handle, out R> {
   readonly services: R
 }
 
-/** A function on types. `types` is the `Types` of `this["handle"]`, or `never` if that is of another kind. */
+/**
+ * A function from the type of a handle to its `Types`. `kinds.ts` calls it by intersecting it with `{ handle: H }`, and
+ * reading `types`. That is `never` if `H` is of another kind.
+ */
 export interface KindTypes {
   readonly handle: unknown
   readonly types: unknown
@@ -264,11 +284,17 @@ export type CollectionSchemas = Pick<
 >
 
 export interface CollectionKind<out T extends KindTypes> extends Kind<T> {
-  /** Makes a member for a client, which has no handle. A table uses its handle only when a server runs it. */
+  /**
+   * Makes a member from a declaration, without a real handle. That works because a table uses its handle only inside
+   * `run`, which a client never calls.
+   */
   readonly declare: (name: string, store: StoreKey<any>, schemas: CollectionSchemas) => Member
 }
 
-/** A kind of `@weft/domain`. The Schemas in the description of a collection are those that its `make` requires. */
+/**
+ * Defines the kind for those collections of `@weft/domain` whose description has one of these `names`. `make` gets the
+ * Schemas from that description, so it can rely on those that such a collection always has.
+ */
 export const collectionKind = <T extends KindTypes>(
   names: ReadonlyArray<Description.Description["kind"]>,
   make: (handle: any, schemas: CollectionSchemas) => Pick<Member, "client" | "table">

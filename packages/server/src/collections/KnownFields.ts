@@ -15,7 +15,10 @@ import { JsonCodec } from "@weft/domain/internal"
 import { undecodable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** An object or an array that a Schema accepts. A number is the index of an entry of `Known`. */
+/**
+ * The fields of one object or array that a Schema accepts. Each number is an index into `Known`, where the Schema of
+ * that field is described.
+ */
 const Form = Schema.Struct({
   /** The keys of an array are its indexes. */
   fields: Schema.Array(Schema.Tuple([Schema.String, Schema.Int])),
@@ -27,13 +30,14 @@ const Form = Schema.Struct({
 type Form = typeof Form.Type
 
 /**
- * Describes the JSON of a Schema. The first entry has the forms of the whole value, and the others those of its parts. A
- * part without forms has no fields, or keeps any.
+ * Describes the JSON of a Schema as a flat list. The first entry has the forms that the whole value can have, and the
+ * others those of its parts. An entry without forms stands for a value that loses no field: it is a primitive, or its
+ * Schema keeps all fields.
  */
 const Known = Schema.Array(Schema.Array(Form))
 export type Known = typeof Known.Type
 
-/** The field of a payload. A client without it says that it knows all fields. */
+/** The field `known` in the payload of an update. If a client leaves it out, its update is not checked. */
 export const knownField = { known: Schema.optionalKey(Known) }
 
 /** Returns a node and its encodings, in the order in which a value passes them. */
@@ -44,7 +48,7 @@ const membersOf = (ast: AST, seen = new Set<AST>()): ReadonlyArray<AST> => {
   if (seen.has(ast)) return []
   seen.add(ast)
   const stages = stagesOf(ast)
-  // `JsonCodec` hides some unions behind a last stage that says no more than "any JSON".
+  // `JsonCodec` gives some unions a last encoding that only says "any JSON". Use the union before it in that case.
   const last = stages.findLast(({ _tag }) => _tag !== "Declaration")
   const json = last?._tag === "Union" ? last : stages.at(-1)!
   if (json._tag === "Suspend") return membersOf(json.thunk(), seen)
@@ -54,7 +58,10 @@ const membersOf = (ast: AST, seen = new Set<AST>()): ReadonlyArray<AST> => {
 const describe = (root: AST): Known => {
   const entries: Array<ReadonlyArray<Form>> = []
   const indexes = new Map<object, number>()
-  /** `parts` are alternatives. A recursive Schema comes back to the same `id`. */
+  /**
+   * Returns the index of the entry that describes the union of `parts`, and adds that entry if `id` is new. A recursive
+   * Schema comes back to the same `id`, which ends the recursion.
+   */
   const indexOf = (id: object, parts: ReadonlyArray<AST>): number => {
     if (indexes.has(id)) return indexes.get(id)!
     const index = entries.push([]) - 1
@@ -83,7 +90,8 @@ const describe = (root: AST): Known => {
 
 /** Returns the path of a part of `whole` that a Schema with this description would drop. */
 const firstUnknown = (whole: unknown, known: Known): string | undefined => {
-  // Several forms of a union may lead to the same part, and each level would multiply the work.
+  // Caches the result for each part and entry. Several forms of a union may lead to the same part, so without the cache
+  // the work would multiply at each level.
   const results = known.map(() => new Map<object, string | undefined>())
   const inPart = (json: unknown, index: number): string | undefined => {
     const forms = known[index] ?? []
@@ -93,6 +101,8 @@ const firstUnknown = (whole: unknown, known: Known): string | undefined => {
     const otherTag = ({ tags }: Form) =>
       tags?.find(([name, tag]) => parts.has(name) && JSON.stringify(parts.get(name)) !== tag)
     const found = forms.filter((form) => otherTag(form) === undefined).map((form) => inForm(parts, form))
+    // The value is fine if any form with matching tags keeps all of it. If no form has matching tags, the client does
+    // not know this member of the union, and the tag's field is reported.
     const result = found.includes(undefined) ? undefined : (found[0] ?? `.${otherTag(forms[0]!)![0]}`)
     results[index]!.set(json, result)
     return result
@@ -123,8 +133,8 @@ export class KnownFields {
   }
 
   /**
-   * Runs an update of a client, unless the value that it replaces has a field that the client does not know. Runs `read`
-   * only if the client has another Schema. Both must be in one transaction.
+   * Runs a client's `update`, unless the value that it replaces has a field that the client does not know. `read` gets
+   * that value, and runs only if the client has another Schema than the server. Call this inside a transaction.
    */
   guard<A>(
     name: string,
@@ -136,7 +146,7 @@ export class KnownFields {
     return Effect.gen({ self: this }, function* () {
       const current = yield* read()
       if (Option.isNone(current)) return yield* update
-      // The value was just decoded with this Schema.
+      // Encoding can't fail, because the value was just decoded with this Schema.
       const json = yield* Effect.orDie(Schema.encodeUnknownEffect(JsonCodec.of(this.schema))(current.value))
       const unknown = firstUnknown(json, known)
       if (unknown === undefined) return yield* update

@@ -69,7 +69,10 @@ class PartCodec {
     return Effect.map(encoded, (json) => ({ value: json }))
   }
 
-  /** `writtenTo` is the name of the document if the value is to be stored. It must then lose no field. */
+  /**
+   * Decodes a part. If the value is about to be stored, pass the name of the document as `writtenTo`. It then fails if
+   * decoding would drop a field.
+   */
   fromJson(keys: Path, { value }: PartJson, writtenTo?: string): Effect.Effect<unknown, StoreError, any> {
     const codec = this.codec(keys)
     if (codec === undefined)

@@ -82,7 +82,8 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
   const { checkpoint, error, result } = optionalSchemas<B>(schemas)
   const id = { id: RequestId }
   const fields = new KnownFields(checkpoint)
-  // Runs a step for a client's run. Returns `false` instead if the job no longer belongs to that run.
+  // Runs a function on the `Run` that a client names by its id. Returns `false` if the job no longer belongs to that
+  // run.
   const ifOurs = (...args: Parameters<typeof h.forClients.use<void>>): Effect.Effect<boolean, StoreError, any> =>
     Effect.map(h.forClients.use(...args), Option.isSome)
   const taken = Schema.Struct({
@@ -112,8 +113,9 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     ),
     check: rpc("read", id, Schema.Boolean, (p) => ifOurs(p.id, (run) => run.check)),
     /**
-     * The outer `None` says that the job no longer belongs to the run. A client that would see only a part of the checkpoint
-     * gets an error, because its next checkpoint would drop the rest.
+     * Reads the checkpoint. The outer `None` means that the job no longer belongs to the run, the inner one that it has
+     * no checkpoint. A client that does not know all fields of the checkpoint gets an error, because its next
+     * checkpoint would drop them.
      */
     checkpoint: rpc("read", { ...id, ...knownField }, Schema.Option(Schema.Option(checkpoint)), (p) =>
       h.forClients.use(p.id, (run) =>
@@ -135,7 +137,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
   }
 }
 
-/** `complete` ignores the result if the queue keeps none. */
+/** Completes a run. If the queue keeps no results, the type of `complete` has no parameter, and it ignores `result`. */
 export const completeRun = <B>(run: Run<any, any>, result: B) =>
   (run.complete as (result: B) => ReturnType<typeof run.complete>)(result) // its type hides the parameter then
 
@@ -209,8 +211,9 @@ export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /**
-   * As `DJobs.batchWorker`. The handler runs here. A client takes each job by a call of its own, so give it a `wait`. While
-   * a call that is not full runs, the client takes jobs for the next one.
+   * As `DJobs.batchWorker`, but the handler runs in this client. A client takes each job by a remote call of its own,
+   * so set the option `wait` to let a batch fill. While the handler works on a batch that is not full, the client
+   * already takes jobs for the next one.
    */
   readonly batchWorker: <E, R, B2 extends B = B>(
     handler: BatchHandler<A, B2, RemoteRun<B, C>, E, R>,

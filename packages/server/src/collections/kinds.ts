@@ -76,7 +76,7 @@ type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]
 
 type TypesOfHandle<H> = Extract<FirstOf<H, typeof kinds>, Types<unknown, unknown, unknown>>
 
-/** Nothing provides this, so a program that serves a declaration does not compile. */
+/** A service that nothing provides. Serving a declaration requires it, so such a program does not compile. */
 interface OnlyDeclared {
   readonly key: "@weft/Store/a server needs the real collection, not its declaration"
 }
@@ -107,11 +107,15 @@ export type Services<C> = { [N in keyof C]: TypesOf<C[N]>["services"] }[keyof C]
 
 type StoreId = { readonly key: `@weft/Store/${string}` }
 
-/** A function or a query gets its services from the server's Layer. A client would need those of a collection, too. */
+/**
+ * The services that the Schemas of a collection need, which a client would have to provide too. `never` for a function
+ * or a query, whose services are only needed on the server.
+ */
 type CodecServices<H> = H extends (payload: never) => unknown ? never : Exclude<TypesOf<H>["services"], StoreId>
 
 /**
- * Rejects what is not a collection, and collections whose values need services to be encoded. The type is the message.
+ * Rejects what is not a collection, and collections whose values need services to be encoded. It replaces the type of
+ * such a member by a sentence, which the compiler then shows in its error.
  */
 export type Check<C> = {
   readonly [N in keyof C]: [TypesOf<C[N]>] extends [never]

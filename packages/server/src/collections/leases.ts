@@ -52,10 +52,16 @@ export const Dropped = Schema.Null.pipe(
   })
 )
 
-/** The options of the call that waits for a lease. A copy of that call gets the same item. */
+/**
+ * The options of the call that waits for a lease. It needs no stored result, because a retry finds the same item by the
+ * id of the lease.
+ */
 export const leasing = { runs: "standalone", right: "write" } as const
 
-/** The call that ends a lease. Everybody may give an item back. To acknowledge it, or to count a failure, needs the right. */
+/**
+ * The call that ends a lease. Giving an item back needs no right. Reporting a success or a failure does. Its mode is
+ * `read` although it writes, because it is idempotent and needs no stored result.
+ */
 export const endCall = <B>(
   end: (id: CallId, exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>,
   result: Wire<B>,
@@ -71,8 +77,9 @@ export const endCall = <B>(
 })
 
 /**
- * The call that ends a lease with a success, for a caller that must know the outcome. As a write, it stores its result. So
- * a copy of it gets that result even after the end of the session, which `end` can't tell from a lost lease.
+ * The call that ends a lease with a success, for a caller that must know whether that has worked. It is a `write`, so
+ * the server stores its result, and a retry gets that result even after the session has ended. A retry of `end` could
+ * not tell then whether its first copy had worked or the lease was lost.
  */
 export const acknowledgeCall = <B>(
   acknowledge: (id: CallId, result: B) => Effect.Effect<boolean, StoreError, any>,
@@ -86,8 +93,9 @@ export const acknowledgeCall = <B>(
 })
 
 /**
- * The error of a handler. A schedule of retries sees it as it is if it has a Schema. Otherwise it sees an `Error` with its
- * `_tag` and message, or a string. `told` is what the store keeps.
+ * How a client sends the error of a handler. The server needs it for the queue's retry schedule. That gets the error
+ * itself if the queue has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or only
+ * the message. `told` is the description of the failure that the store keeps.
  */
 const failureFields = {
   name: omittable(Schema.String),
@@ -96,7 +104,10 @@ const failureFields = {
   told: Schema.Struct({ message: Schema.String, cause: Schema.String, worker: omittable(Schema.String) })
 }
 
-/** How a handler has ended. `Cancelled`: it never got the item, or its worker stops. Nothing counts against the item then. */
+/**
+ * How a handler has ended. `Cancelled` means that the handler never got the item, or that its worker is stopping. The
+ * item then goes back without counting as a delivery.
+ */
 const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
@@ -159,8 +170,8 @@ export interface Lease<A, B> {
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
-   * Ends the lease. If no server answers for some seconds, that goes on in the background. Returns `false` if the lease
-   * is known to be lost. `true` confirms nothing.
+   * Ends the lease. Waits some seconds for a server's answer, and then leaves the retries to the background. Returns
+   * `false` if the lease is known to be lost. `true` does not prove that a server has received the end.
    */
   readonly end: (end: End<B>) => Effect.Effect<boolean>
 }
@@ -169,19 +180,23 @@ const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, res
   Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
 
 /**
- * Whether `end` has failed because of the handler's result or error, which can't be sent or stored. A refused result
- * makes the run a failure. A refused error is sent again, as text only.
+ * Whether `end` has failed because the handler's result or error can't be sent or stored. If it was a result, the
+ * client reports the run as failed instead. If it was an error, the client sends it again as text only.
  */
 const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 
 /**
- * Whether the error of a cancellation shows that the request holds nothing, so that the session need not end. The
- * server has then also refused the request, as one without this member does.
+ * Whether a request for a lease is sure to hold nothing, although its cancellation has failed with `error`. That is so
+ * if the server has refused the request itself (`refusal`) for the same lasting reason, for example because it does not
+ * have this collection. The client then need not end its session to release the item.
  */
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
   StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
 
-/** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
+/**
+ * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
+ * end the lease.
+ */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
   Effect.gen(function* () {
     const remote = yield* currentRemote
@@ -211,11 +226,13 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           return Effect.map(session.withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
             if (exit === undefined || Exit.isSuccess(exit)) return exit?.value ?? true
-            // After a pause, the lease may run out before the response is read. The outcome is unknown then.
+            // After a pause of this process, the session may expire here before the response is read. The end may have
+            // worked then, so the lease counts as lost only if a server has said that the session is gone.
             return SessionLost.is(Cause.squash(exit.cause)) && !session.isEndedByStore
           })
         })
-      // The response may have waited while the machine slept. A copy of the call gets the item only if it is still ours.
+      // If the machine has slept while the response was waiting, the lease may be over. So in that case ask again with
+      // the same id. The server returns the item only if it is still ours.
       const take = Effect.filterOrElse(
         beginWait(calls.take(id)),
         () => !session.mayBeOver(),
@@ -223,16 +240,17 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       )
       const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
-        // If overload refused this call, the handler would fail, and its work would be done again. So the call is
-        // patient.
+        // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
+        // again.
         const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
         return { item: taken.value.value, id, session, call, end }
       }
+      // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
     }
   }).pipe(
-    // The session may fail to open.
+    // Opening the session may fail in an outage. `beginWait` then retries.
     beginWait
   )
 
@@ -240,8 +258,9 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
 const unreadableMillis = { backoff: 1_000, warning: 10_000 }
 
 /**
- * Like `acquire`, but leaves an item that this client can't read to one of a newer release. The server would give it the
- * same item again, so it waits for as long as that item is the first.
+ * Like `acquire`, but gives back an item that this client can't decode, so that a client of a newer release can take
+ * it. It then tries again after a backoff. The server offers the same item again, so this client gets nothing while
+ * that item is the first in the queue.
  */
 const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => Calling<Lease<A, B>>) => {
   let warnedMillis = Number.NEGATIVE_INFINITY
@@ -265,7 +284,10 @@ const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => 
 interface HandleOptions<A, B> {
   /** For how long the handler may go on after its caller is interrupted. */
   readonly graceMillis?: number | undefined
-  /** `false` if the store has decided the end of the run already, so that the result needs no confirmation. */
+  /**
+   * Returns `false` if the lease has ended in the store already, as for a postponed job. The handler's result is then
+   * not acknowledged.
+   */
   readonly needsResult?: (lease: Lease<A, B>) => boolean
 }
 
@@ -276,12 +298,16 @@ export interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
 
 type Outcome = "acknowledged" | "removed" | "lost"
 
-/** Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if none can any more. */
+/**
+ * Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if a copy may have taken
+ * effect, and no server can tell that any more.
+ */
 const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, session }: Lease<A, B>, result: B): Calling<Outcome> =>
   Effect.flatMap(currentRemote, ({ outages }) => {
     if (session.isLost()) return Effect.succeed("lost")
     let unknown: StoreError | undefined
-    // The end of the session must not interrupt the call: its response tells whether the item has gone back.
+    // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt the
+    // call. Only its response tells whether the item was acknowledged or has gone back.
     const sent = Effect.tapError(Effect.provideService(calls.acknowledge(id, result), UnderSession, session), (error) =>
       Effect.sync(() => {
         if (error.mayHaveTakenEffect) unknown = error
@@ -313,7 +339,10 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
       return lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)
     })
 
-  /** Returns `false` if the item will be delivered again, although its handler has not failed. */
+  /**
+   * Tells a server how the handler has ended, and warns if the item was no longer ours. Returns `false` if the lease
+   * was lost and the handler has not failed by itself, in which case the caller takes another item.
+   */
   const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker = false): Effect.Effect<boolean> =>
     Effect.flatMap(end(lease, exit, isOfWorker), (isOurs) => {
       if (isOurs) return Effect.succeed(true)
@@ -323,7 +352,10 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
       return Effect.as(warning, !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
     })
 
-  /** Returns whether the item is gone. After an interruption or an error, `end` takes over, so that the item is not held for ever. */
+  /**
+   * Acknowledges an item, and returns `false` if the lease was lost. If the wait for the outcome fails or is
+   * interrupted, it falls back to `lease.end`, so that the item is not held for ever.
+   */
   const acknowledge = (lease: Lease<A, B>, result: B, restore: Restore): Calling<boolean> =>
     restore(confirm(calls, lease, result)).pipe(
       Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
@@ -355,7 +387,10 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
       })
     )
 
-  /** For a worker that repeats this. If you interrupt it, the handler continues. `running` has the fibers of all handlers. */
+  /**
+   * Takes and handles one item, for a worker that calls this in a loop. Interrupting it does not interrupt a handler
+   * that has begun. `running` has the fibers of all handlers.
+   */
   const handleNext = <E, R>(
     handler: (lease: Lease<A, B>) => Effect.Effect<B, E, R>,
     running: Set<Fiber.Fiber<unknown, unknown>>
@@ -364,13 +399,17 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
       Effect.fnUntraced(function* (restore) {
         const lease = yield* take(restore)
         const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
-        // The end travels with the next take. The worker waits for it when it ends.
+        // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
+        // uninterruptible child fiber, so the worker still waits for it before it ends.
         const finished = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore), true)
         yield* Effect.forkChild(finished, { startImmediately: true, uninterruptible: true })
       })
     )
 
-  /** Takes an item until the scope closes. If that succeeds, the run has this result. */
+  /**
+   * Takes an item, and holds it until the scope closes. If the scope ends with a success, acknowledges it with
+   * `result`.
+   */
   const scoped = (result: B) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.tap(take(restore), (lease) =>

@@ -48,7 +48,10 @@ import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
-/** The operations that change an entry whose value the client has seen, or gets. */
+/**
+ * The operations that replace or remove a value which the client has read, or gets as the result. Those that replace it
+ * are refused if it has fields that the client does not know (`KnownFields.ts`).
+ */
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const update = { key: k, value: v, ...timeToLive, ...knownField }
   const fields = new KnownFields(v)
@@ -112,7 +115,10 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
   const reads = rangeReadsHandle<K, K, V>(stub)
   const getVersioned = (key: K) => send("getVersioned", { key })
   const removeMany = (given: Iterable<K>) => send("removeMany", { keys: Array.from(given) })
-  /** Returns the value that `f` has replaced. */
+  /**
+   * Reads an entry, applies `f` on the client, and writes the result if the entry is unchanged. Otherwise it starts
+   * over. Returns the value that was replaced.
+   */
   const swap = (key: K, f: (old: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
     const valueOf = Option.map(({ value }: { readonly value: V }) => value)
     const write = (seen: Effect.Success<ReturnType<typeof getVersioned>>) => {
@@ -158,7 +164,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
   }
 }
 
-/** What both kinds of index have. */
+/** The methods that unique indexes and other indexes have in common. */
 type AnyIndex<I, K, V, R> = Omit<MapIndex<I, K, V, R>, "get">
 
 /** The operations of the index `N` are `entries.N`, `count.N` and so on. */

@@ -35,11 +35,11 @@ export interface Query<in P, out A, out E, out R> {
 
 /** A query on a client. */
 export interface RemoteQuery<in P, out A, out E> extends Query<P, A, E, Remote> {
-  /** Names the query with a payload, for the snapshots of `Live.client`. Pure. */
+  /** Returns a description of the query with this payload, by which `Live.client` subscribes to it. Pure. */
   readonly with: (payload: P) => LiveQuery<A, E>
 }
 
-/** A query where its store is. */
+/** A query as the server has it, which runs directly on its store. */
 export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
   readonly "~serverQuery": Declaration & QueryBody<P, A, E>
 }
@@ -94,7 +94,7 @@ const queryHandle = <P, A, E>(
     with: liveQuery,
     live: (args: P) =>
       Stream.unwrap(Effect.map(currentRemote, ({ follow }) => follow(liveQuery(args)))).pipe(
-        // The server compares texts. The Schema may have an equivalence of its own.
+        // The server only drops a result whose text is unchanged. The Schema may count more results as equal.
         Stream.changesWith(Schema.toEquivalence(wire<A>(declaration.success)))
       )
   })
@@ -108,7 +108,7 @@ export interface QueryKind extends KindTypes {
 
 type AnyQuery = ServerQuery<unknown, unknown, unknown, unknown>
 
-/** A client has no `local`, and never runs the table. */
+/** Makes the member for a query. `local` is the real query. A client does not have it, and never runs the table. */
 export const queryMember = (declaration: Declaration, local?: AnyQuery): Member => ({
   name: declaration.name,
   need: "function",

@@ -35,7 +35,7 @@ const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly pr
 
 type LocalQueue<A> = DPriorityQueue<A, any> & { readonly forClients: QueueForClients<A> }
 
-/** Also for priority queues. Others refuse the priority. */
+/** The table for both kinds of queues. A plain queue refuses an offer with a priority. */
 const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   const values = Schema.Array(value)
   const offering = {
@@ -70,6 +70,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     offerAll: rpc("write", { values, ...offering }, Schema.Option(values), (p, server) =>
       server.orNone(h.offerAll(p.values, toOfferOptions(p)))
     ),
+    // This and `takeBetweenReady` run the real operation only to wait as it does. The server discards the writes of a
+    // `wait`.
     offerAllReady: rpc("wait", { values }, Schema.Void, (p) => Effect.asVoid(h.offerAll(p.values))),
     takeBetween: rpc("take", between, Schema.Option(values), (p, server) => server.orNone(h.takeBetween(p.min, p.max))),
     takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
@@ -98,7 +100,10 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
 
 type QueueTable<A> = ReturnType<typeof queueTable<A>>
 
-/** `attempt` runs the operation, and `ready` waits until it can succeed. `begin` wraps the first attempt. */
+/**
+ * Repeats `attempt` until it returns `Some`. Between two attempts, `ready` waits until the next one can succeed.
+ * `begin` wraps the first attempt, to retry it in an outage.
+ */
 const untilDone = <A>(
   attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
   ready: Effect.Effect<void, StoreError, Remote>,

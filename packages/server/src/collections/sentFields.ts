@@ -17,7 +17,8 @@ const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
   if (!Predicate.isObjectOrArray(sent) || !Predicate.isObjectOrArray(kept)) return undefined
   const keptParts = new Map(Object.entries(kept))
   for (const [key, part] of Object.entries(sent)) {
-    // A set or a map may have fewer elements than were sent, because equal ones are joined.
+    // An array may be a set or a map, which is shorter after decoding if it had equal elements. So a missing element of
+    // an array does not count as dropped.
     const below = keptParts.has(key) || Array.isArray(sent) ? firstDropped(part, keptParts.get(key)) : ""
     if (below !== undefined) return `.${key}${below}`
   }
@@ -25,8 +26,9 @@ const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
 }
 
 /**
- * Decodes JSON, and returns the path of a field that this has dropped, if there is one. `matters` selects the part of the
- * JSON in which that counts. Without unknown fields, it costs no more than decoding.
+ * Decodes JSON, and also returns the path of a field that decoding has dropped, if there is one. `matters` selects the
+ * part of the JSON in which to look for dropped fields. If there are no unknown fields, this costs no more than
+ * decoding.
  */
 export const decodeNoticing = <A, R>(
   codec: Schema.Codec<A, Schema.Json, R, R>,
@@ -35,7 +37,8 @@ export const decodeNoticing = <A, R>(
 ): Effect.Effect<{ readonly value: A; readonly dropped?: string | undefined }, Schema.SchemaError, R> =>
   Effect.catchEager(
     Effect.mapEager(Schema.decodeUnknownEffect(codec)(json, { onExcessProperty: "error" }), (value) => ({ value })),
-    // A transformation of the application may drop fields on purpose. These come back when the value is encoded.
+    // Strict decoding has failed, but that proves no loss: a transformation of the application may drop fields on
+    // purpose, and restore them when it encodes. So decode leniently, encode again, and compare.
     () =>
       Effect.gen(function* () {
         const value = yield* Schema.decodeUnknownEffect(codec)(json)
@@ -50,7 +53,9 @@ export const decodeNoticing = <A, R>(
 export const argumentFields = (fields: Schema.Struct.Fields): Schema.Struct.Fields =>
   Object.keys(fields).length > 0 ? fields : { "": Schema.optionalKey(Schema.Never) }
 
-/** The stand-ins for payloads that don't fit, each with the reason. */
+/**
+ * A payload that does not fit its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
+ */
 const misfits = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
 
 const misfit = (why: string): object => {
@@ -60,9 +65,13 @@ const misfit = (why: string): object => {
 }
 
 /**
- * Returns the Schema of a payload of which nothing may get lost. A payload that the server can't decode gives the client
- * no typed error. So decoding only notes what is wrong, and the handler asks `refusalOf`. Unless the fields
- * `areArguments` of the application, unknown ones beside them are those of a newer version of Weft, and may be ignored.
+ * Returns a Schema for a payload that notices if decoding would lose a field.
+ *
+ * If decoding failed, `effect/rpc` would send the client a defect instead of a typed error. So this Schema always
+ * succeeds, if need be with a stand-in, and the handler must check the payload with `refusalOf`.
+ *
+ * `areArguments` says that the fields are the arguments of an application's function or query. Otherwise they are
+ * Weft's own, and unknown fields at the top level are ignored, because they come from a newer version of Weft.
  */
 export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boolean): Schema.Codec<object, unknown> => {
   const struct: Schema.Constraint = Schema.Struct(areArguments ? argumentFields(fields) : fields)

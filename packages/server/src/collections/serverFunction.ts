@@ -83,8 +83,8 @@ const functionHandle =
   <P, A, E>({ send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
   (args, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
-    // If overload refused the call, the handler of the job would fail, and its work would be done again. So the call is
-    // patient. It can't wait for ever, because the handler ends with its lease.
+    // The call is retried under overload. Otherwise the handler of the job would fail, and its work would be done
+    // again. The retries can't go on for ever, because the handler ends with its lease.
     return hasLease ? patiently(call) : call
   }
 
@@ -96,11 +96,13 @@ export interface FunctionKind extends KindTypes {
 
 type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
 
-/** A client has no `local`, and never runs the table. */
+/**
+ * Makes the member for a function. `local` is the real function. A client does not have it, and never runs the table.
+ */
 export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
   const hasLease = Object.values(payload).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
   const args = wire<unknown>(Schema.Struct(argumentFields(payload)))
-  // The server checks the result before the commit.
+  // The result needs no check here: the server checks it against `success` before the commit (`serve/conforming.ts`).
   const common = { success, error, mode: "write" } as const
   const table: Table = {
     compare: compareCall(),

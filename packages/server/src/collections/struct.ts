@@ -34,7 +34,7 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
       known.guard(h.name, p, () => Effect.asSome(current(p.expected)), onlyIf(has(p.expected), h.patch(p.fields)))
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
-    /** Each value has the name of its field with it, which decides how it is decoded. */
+    /** Each value is sent as `{ [field]: value }`, because the name of the field decides how it is decoded. */
     changes: changesFeed(changeOf(wire<keyof A & string>(Schema.String), some), (p) =>
       Stream.map(h.changes(p), (change) => mapValues(change, partWith<A>))
     )
@@ -50,7 +50,7 @@ const structHandle = <A extends object>(
   const names = Object.keys(schemas)
   const { known } = new KnownFields(Schema.Struct(schemas))
   const get = send("get", {})
-  /** The Schema of a call would drop an unknown field without an error. */
+  /** Fails for a field that the struct does not have. Encoding the call would drop such a field without an error. */
   const requireFields = (fields: ReadonlyArray<string>): Effect.Effect<void, StoreError> => {
     const other = fields.find((field) => !names.includes(field))
     if (other === undefined) return Effect.void

@@ -46,14 +46,16 @@ const stubOf = (tag: string, { name, store, table }: Member, call: typeof remote
     if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => call(label, all))
     const called = call(label, payload)
     if (!(twin in table)) return called
-    // The twin of an operation that reads a list sends it in chunks (`listChunks.ts`).
+    // The result may be too long for one message. An operation that reads a list has a *twin* for that case, which
+    // sends the list in chunks (`listChunks.ts`).
     return Effect.catchIf(called, isTooLong, () => Effect.map(call(`${tag}.${twin}`, payload), (all) => all.flat()))
   },
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
     const parts = Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
-    // A stream that begins "now" has its start as its first element.
+    // The first element of a stream that begins "now" is its start position. From then on it misses no change, which
+    // `reportListening` tells whoever waits for that.
     const reporting = Stream.onFirst(parts, () => reportListening)
     return Stream.catchIf(reporting, isServerDefect, Stream.die)
   }
@@ -62,7 +64,10 @@ const stubOf = (tag: string, { name, store, table }: Member, call: typeof remote
 export const handlesOf = ({ members }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
   Object.fromEntries(members.map(([tag, member]) => [tag, member.client(stubOf(tag, member, call), tag)]))
 
-/** These handles read a payload when they make an effect, and not when it runs. An atom may have no client to run it yet. */
+/**
+ * Like `handlesOf`, but these handles capture a payload when they are called, not when their effect runs. An atom may
+ * have to wait for a connection before it runs the effect, and the caller may change the payload meanwhile.
+ */
 export const eagerHandlesOf = (plan: Plan) =>
   handlesOf(plan, (tag, payload) => remotely(tag, fixedPayload(plan.group, tag, payload)))
 

@@ -1,4 +1,11 @@
-/** Sorts what processes have reported by name, and says what is usual for each. Pure. */
+/**
+ * Groups the reports of all processes by what they are about, such as one transaction or one queue, and computes which
+ * run times and waits are usual for each. Pure.
+ *
+ * The stats of a collection can be split into *parts*: a job queue by the names of its jobs, a topic by its
+ * subscriptions, a tuple space by its kinds of tuples. `Stats.job` has the name of the part. `Stats.course` has the
+ * times of the first and the last call, the longest gap between calls, and the longest wait.
+ */
 import * as Histogram from "@weft/domain/core/reports/Histogram"
 import { add, type Kind, type Stats, sumByName } from "@weft/domain/core/reports/Stats"
 import type { InspectHistory } from "@weft/domain/internal"
@@ -7,9 +14,9 @@ export const recentMillis = 300_000
 export const hourMillis = 3_600_000
 export const dayMillis = 24 * hourMillis
 
-/** The past of one name. */
+/** All that was reported about one name, or about one part of a collection. */
 export interface Track {
-  /** The sum of two weeks. */
+  /** The sum of all its reports of the last two weeks. */
   readonly total: Stats
   /** The days on which it was called, the oldest first. */
   readonly days: ReadonlyArray<Stats>
@@ -55,19 +62,24 @@ export class Past {
 const usual = (byDay: ReadonlyArray<number>): number | undefined =>
   byDay.toSorted((a, b) => b - a)[byDay.length < 3 ? 0 : 1]
 
-/** For how long its longest calls usually run. */
+/** Returns how long the longest call of a day usually runs, in milliseconds. */
 export const usualRun = (track: Track | undefined): number | undefined =>
   usual(track?.days.flatMap(({ times }) => Histogram.percentile(times, 1) ?? []) ?? [])
 
-/** The longest time without a call that has ended on each day. */
+/**
+ * Returns, for each day with calls, the longest pause between two calls. A pause counts for the day on which it ends.
+ */
 export const gapsOf = ({ days }: Track): ReadonlyArray<number> =>
   days.map(({ course }, i) =>
     Math.max(course!.gapMillis, course!.firstMillis - (days[i - 1] ?? days[i]!).course!.lastMillis)
   )
 
 /**
- * For how long its work usually waits. A backlog that grows would excuse itself. So today's waits count only as far as
- * nothing ran, as between two runs of a cron job.
+ * Returns how long jobs or messages usually wait for their handler, in milliseconds.
+ *
+ * If today's waits counted in full, a growing backlog would raise the usual wait, and so never look late. So today's
+ * wait counts only up to today's longest pause between calls. Such a pause is normal, for example, for a worker that a
+ * cron job starts.
  */
 export const usualWait = (track: Track | undefined, nowMillis: number): number => {
   if (track === undefined) return 0
@@ -78,10 +90,16 @@ export const usualWait = (track: Track | undefined, nowMillis: number): number =
   return usual(waits) ?? 0
 }
 
-/** A consumer is prompt if it begins and ends its day within this time of the producers. */
+/**
+ * A consumer is *prompt* on a day if its first and its last take are within this time of the first and the last offer.
+ */
 const promptMillis = 60_000
 
-/** The same for items, which have no time. They wait for the next visit of a consumer that is not prompt. */
+/**
+ * Like `usualWait`, for the items of queues and tuple spaces, whose waits are not reported. If the consumer is prompt
+ * on at least half of its days, items usually don't wait at all. Otherwise it seems to run only now and then, and the
+ * usual wait is the usual pause between its takes.
+ */
 export const usualItemWait = (offers: Track | undefined, takes: Track | undefined): number => {
   if (offers === undefined || takes === undefined) return 0
   const isPrompt = ({ course }: Stats, end: "firstMillis" | "lastMillis") =>

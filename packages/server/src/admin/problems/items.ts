@@ -24,11 +24,15 @@ import {
   withPace
 } from "./questions.ts"
 
-/** Unreadable values are a problem from so many on. During a deploy, old processes meet a few values of new ones. */
+/**
+ * So many recent reads of unreadable values are a problem. Fewer are normal during a deploy, when old processes meet a
+ * few values that new ones have written.
+ */
 const manyUnreadable = 4
 
 /**
- * Old tuples of a kind count as a backlog from so many on. Fewer may be tokens, which are meant to rest in their space.
+ * So many old tuples of one kind count as a backlog. Fewer may be tuples that serve as locks or permits, and are meant
+ * to stay in their space.
  */
 const manyTuples = 10
 
@@ -40,7 +44,10 @@ export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: 
   }))
 }
 
-/** An item has a version, but no time. It is at least as old as the first report of offers that has a later version. */
+/**
+ * Estimates the age of an item in milliseconds. An item has the version of its commit, but no time. A report of offers
+ * has both. So the item is at least as old as the earliest such report whose version is not below the item's.
+ */
 const ageOf = Effect.fnUntraced(function* (
   { day, nowMillis, past }: Look,
   collection: string,
@@ -56,14 +63,18 @@ const ageOf = Effect.fnUntraced(function* (
   const offers = past.parts("offer", collection)
   const recent = offers.flatMap((track) => track.recent)
   const millis = ageBy([...recent, ...offers.flatMap((track) => track.days)])
+  // If a recent report is from before the item, the estimate is good. Otherwise the item may be older than the recent
+  // reports, so read those of the last day, which are finer than one sum for each day.
   if (offers.length === 0 || recent.some(({ course }) => course && course.version < item.version)) return millis
   const steps = (yield* day)?.steps.flat() ?? []
   return Math.max(millis, ageBy(steps.filter(({ kind, name }) => kind === "offer" && name === collection)))
 })
 
+/** Milliseconds since any consumer last took an item. `Infinity` if no take was reported. */
 const sinceTake = ({ nowMillis, past }: Look, collection: string): number =>
   nowMillis - Math.max(...past.parts("take", collection).map(({ total }) => total.course?.lastMillis ?? -Infinity))
 
+/** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
 const ofHandlers = Effect.fnUntraced(function* (
   look: Look,
   collection: string,
@@ -73,7 +84,9 @@ const ofHandlers = Effect.fnUntraced(function* (
   const { nowMillis, past } = look
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
-  // A handler in a client reports nothing, and neither does a dead one. But its item was taken by the last take at the latest.
+  // Estimates how long a handler has held the first item in flight. The reports can't tell if the handler runs in a
+  // client of a server, or if its process has died. But the item has been held at least since the last reported take,
+  // unless the item itself is younger than that.
   const heldMillis = inFlight[0]
     ? Math.min(yield* ageOf(look, collection, inFlight[0]), sinceTake(look, collection))
     : 0
@@ -124,7 +137,10 @@ export const queueProblems = Effect.fnUntraced(function* (look: Look, collection
   return about({ subject: "queue", collection }, ...(yield* ofHandlers(look, collection, items, "item")), ...late)
 })
 
-/** Tuples may be data that is only read. They are work if such tuples were taken before, or if takers have never got any. */
+/**
+ * Finds the problems of a tuple space. Old tuples need not be a backlog, because they may be data that is only read. So
+ * they count only if tuples of their kind were taken before, or if takers wait and no take was ever reported.
+ */
 export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string) {
   const items = yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
   const problems = [

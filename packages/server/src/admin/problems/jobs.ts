@@ -31,21 +31,30 @@ export interface JobFacts extends Look {
   readonly sample: InspectJobs.Sample
 }
 
-/** One failure is no problem. Jobs keep failing if one has failed so often, or if so many fail at once. */
+/**
+ * One failure is no problem. Jobs "keep failing" if one job has failed `failures` times, or if `jobs` jobs are waiting
+ * for a retry at the same time.
+ */
 const keepsFailing = { failures: 3, jobs: 10 }
 
-/** After so many failures of one job, it is an error. */
+/** Once one job has failed so many times, the problem is an error instead of a warning. */
 const manyFailures = 5
 
-/** A deploy may kill a worker or two. */
+/** So many recent crashes of workers are a problem. Fewer are normal, because a deploy may kill a worker or two. */
 const manyCrashes = 3
 
-/** A job is overdue if its handlers have put it off so often within an hour or more, or ten times as often in any time. */
+/**
+ * A job that is at least an hour old is overdue if its handlers have postponed it so many times. For a younger job, it
+ * takes ten times as many.
+ */
 const manyPostponements = 10
 
 const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ record }) => record.name === name)
 
-/** Counts the jobs with one name. The sample has only some of `total`. */
+/**
+ * Words the number of jobs with one name, as in "at least 3 dead jobs". `own` are those with that name in `sample`, and
+ * `sample` may have only some of the `total` jobs in that state.
+ */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
   if (own.length === sample.length && own[0]!.record.name === undefined) return some(Math.max(total, own.length), noun)
   return `${sample.length < total ? "at least " : ""}${some(own.length, noun)}`
@@ -56,7 +65,10 @@ const whyFailed = (queue: string, job: InspectJobs.Job) =>
     causeOf(job.record.failure, `Job ${JSON.stringify(job.id)}${process === undefined ? "" : ` in ${process}`}`)
   )
 
-/** The jobs themselves tell more of their failures than the reports do. */
+/**
+ * Finds the failures of the jobs with one name. It looks at the stored jobs first, because they tell more than the
+ * reports do. The reports count only if the stored jobs show no problem.
+ */
 const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
   const [dead, failing] = [named(sample.dead, name), named(sample.failing, name)]
   const answers: Array<Answer> = []
@@ -78,7 +90,8 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
     const level = times >= manyFailures ? "error" : "warning"
     answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
   }
-  // Many dead jobs of other names may have pushed its own out of the sample.
+  // The sample may lack the dead jobs with this name, if there are many with other names. In that case, judge the
+  // reports by the stricter tolerance.
   const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
   const reported = fails(past.of("queue", queue.name, name), tolerance, nowMillis)
   if (answers.length > 0 || reported === undefined) return answers
@@ -86,14 +99,18 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
     ({ record }) => record.failure
   )
   const { cause = reported.cause } = causeOf(failed?.record.failure)
-  // This stays until a job has worked, also after an operator has removed those that failed. So it is no error.
+  // The reports show this problem until a job with this name succeeds, even if an operator has removed the failed jobs.
+  // So it is only a warning.
   return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Answer]
 })
 
 const processOf = ({ processNames }: Look, { record }: InspectJobs.Job) =>
   Effect.map(processNames, (nameOf) => nameOf?.(record.session!) ?? "a process")
 
-/** `noun` is what a job of this queue is to its users. */
+/**
+ * Reports the oldest of these active jobs if it has run for unusually long. `noun` is the word for a job in the
+ * message.
+ */
 export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs, noun: string) {
   const [job] = jobs.toSorted((a, b) => a.record.started! - b.record.started!)
   if (job === undefined) return undefined
@@ -112,7 +129,10 @@ const putOff = ({ nowMillis }: Look, { id, record: { added, postponements = 0 } 
   })
 }
 
-/** A worker would take a waiting job. Without one, the late jobs are probably blocked by their groups. */
+/**
+ * Words why no job runs although some are late. If all of these are blocked, their groups are the probable cause.
+ * Otherwise a worker would have taken one, so a worker is missing or a limit holds it back.
+ */
 const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
   waiting === 0 && blocked > 0
     ? "No job runs. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker runs"
@@ -194,10 +214,13 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const problems: Array<Problem> = []
   for (const schedule of sample.schedules)
     problems.push(...about({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule)))
+  // Avoid reporting one trouble twice. `told` has the active jobs that the problem of a schedule names already.
   const told = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
+  // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
   const whole = about({ subject: "job", collection }, ...(yield* ofQueue(facts, "job")))
   problems.push(...whole.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
+  // If the queue or a schedule has a problem, that is probably also why some jobs have stopped running.
   const explainsSilence = problems.length > 0
   const names = new Set([
     ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ record }) => record.name),

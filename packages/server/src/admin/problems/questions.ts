@@ -18,7 +18,10 @@ import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRu
 export type Subject = Pick<Problem, "collection" | "name" | "subject">
 export type Answer = Omit<Problem, keyof Subject>
 
-/** Makes problems of answers. The first answer to each question counts, so one trouble gives one line. */
+/**
+ * Turns the answers about one subject into problems. Of several answers of one kind ("failing", "overdue" or "paused"),
+ * only the first counts, so that one trouble gives one line.
+ */
 export const about = (
   subject: Subject,
   ...answers: ReadonlyArray<Answer | false | undefined>
@@ -41,12 +44,17 @@ export const causeOf = (failure: string | undefined, where?: string): Pick<Probl
   return { cause, detail: [where ?? [], outer].flat().join(". ") || undefined }
 }
 
+/** How many faults a subject may have before it counts as failing. `noun` is the word for a call in messages. */
 interface Tolerance {
   readonly noun: string
-  /** It fails after so many faults in a row, or after `lastStreak` if no call has followed for `recentMillis`. */
+  /** The subject is failing after so many faults in a row. */
   readonly streak: number
+  /** Replaces `streak` once the subject has had no call for `recentMillis`. */
   readonly lastStreak: number
-  /** It also fails with so many faults, and this share of its calls, until calls have worked for `healMillis`. */
+  /**
+   * The subject is also failing if it has at least `faults` faults, and these are at least `share` of its calls. That
+   * ends when calls have succeeded for `healMillis` after the last fault.
+   */
   readonly faults: number
   readonly share: number
   readonly healMillis: number
@@ -54,7 +62,11 @@ interface Tolerance {
 
 const retried = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 / 3, healMillis: 5_000 }
 
-/** A caller sees each fault of a transaction. Handlers are retried, and jobs may have long backoffs. */
+/**
+ * The tolerance for each kind of subject. Transactions have the strictest, because their caller sees each fault.
+ * Handlers are retried, so they may fail more often. A job may have a long backoff, so one fault that is followed by a
+ * pause is no problem yet.
+ */
 export const tolerances = {
   transaction: { noun: "call", streak: 1, lastStreak: 1, faults: 3, share: 0, healMillis: recentMillis },
   lock: { ...retried, noun: "call", streak: 3 },
@@ -93,8 +105,8 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
 }
 
 /**
- * Judges an event that no success follows, such as a crash. It is a problem while it happens `least` times in
- * `recentMillis`.
+ * Judges an event that has no successful counterpart, such as a crash. It is a problem if it has happened at least
+ * `least` times within the last `recentMillis`.
  */
 export const recurs = (
   track: Track | undefined,
@@ -118,17 +130,26 @@ export const overdue = (message: string, rest?: Partial<Answer>): Answer => ({
 export const isLate = (millis: number, usualMillis = 0): boolean =>
   millis >= Math.max(minOverdueMillis, 2 * usualMillis)
 
-/** Whether a run takes too long. If none has ended yet, it has `firstMillis`. */
+/**
+ * Whether a run takes too long: ten times the usual time, and at least a minute. If the usual time is not known,
+ * because no run has ended yet, the limit is `firstMillis`.
+ */
 export const isLong = (millis: number, usualMillis: number | undefined, firstMillis = hourMillis): boolean =>
   millis >= (usualMillis === undefined ? firstMillis : Math.max(minOverdueMillis, 10 * usualMillis))
 
 export const usually = (millis: number | undefined): string =>
   millis === undefined ? "Its usual time is not known yet" : `Others took at most ${roughly(millis)}`
 
-/** A process that still runs a call has said so within this time. */
+/**
+ * A process keeps reporting a long call while it runs. If the last such report is older than this, the call has
+ * stopped.
+ */
 const heardMillis = 30_000
 
-/** A call that does not end. Its process may have been killed for that, so it counts until another call has ended. */
+/**
+ * Reports a call that has run for too long. It is still reported after it has stopped, because somebody may have killed
+ * its process for hanging. The problem ends when a later call has ended.
+ */
 export const hangs = (
   track: Track | undefined,
   noun: string,
@@ -143,7 +164,10 @@ export const hangs = (
   return overdue(message, { detail: `In ${running.process}. ${usually(usualRun(track))}` })
 }
 
-/** Calls are slow if their median is `millis`, and `times` what most earlier ones took. */
+/**
+ * Calls are slow if there were at least `calls` in the last minute, and their median time is at least `millis`, and
+ * also at least `times` as long as most earlier calls took.
+ */
 const slow = { calls: 5, millis: 1_000, times: 10 }
 
 /** How long the calls of the last minute took. `before` is what most earlier ones took, if that was far less. */
@@ -151,6 +175,7 @@ const paceOf = ({ recent, total }: Track, nowMillis: number) => {
   const latest = sumOf(recent.filter(({ course }) => nowMillis - (course?.lastMillis ?? 0) <= minOverdueMillis))
   if (latest === undefined || latest.times.length === 0) return undefined
   const median = Histogram.percentile(latest.times, 0.5) ?? 0
+  // `total` includes the latest calls. If these are the slowest, this is the 75th percentile of the earlier ones.
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
   return { part: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
 }
@@ -172,7 +197,10 @@ export const withPace = (sentence: string, tracks: ReadonlyArray<Track>, nowMill
   return `${sentence}. ${runs} take ${roughly(pace.median)}${pace.before === undefined ? "" : `. ${earlier(pace.before)}`}`
 }
 
-/** Something is regular if its longest gaps agree on so many days, and on most. */
+/**
+ * A subject runs regularly if its longest pause of the day is about the same on at least `days` days, and on at least
+ * half of all its days. "About the same" means within `deviation` of the median.
+ */
 const regular = { days: 3, deviation: 0.05 }
 
 const weekendMillis = 3 * dayMillis + 2 * hourMillis
@@ -185,7 +213,7 @@ export const isSilent = (track: Track | undefined, nowMillis: number): Answer | 
   const median = gaps[gaps.length >> 1]!
   const alike = gaps.filter((gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regular.deviation * median))
   if (alike.length < Math.max(regular.days, gaps.length / 2)) return undefined
-  // Until it has run on six days, it may be one that rests at weekends.
+  // A subject whose calls span less than five days may be one that pauses at weekends. So allow it a weekend.
   const leastMillis = lastMillis - firstMillis < 5 * dayMillis ? weekendMillis : hourMillis
   if (nowMillis - lastMillis < Math.max(leastMillis, gapMillis + median / 2)) return undefined
   const detail = `It used to run at least every ${roughly(median)}. Check what starts it`

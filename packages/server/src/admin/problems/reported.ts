@@ -14,10 +14,10 @@ import type { Look } from "./Look.ts"
 import { dayMillis, recentMillis, type Track } from "./Past.ts"
 import { about, fails, hangs, isSilent, isSlow, lastFault, recurs, tolerances } from "./questions.ts"
 
-/** With fewer losses or refusals, it may be chance. */
+/** How many lost conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
 const least = { losses: 50, refusals: 10 }
 
-/** Most problems of each subject and kind. */
+/** The most problems that are listed for each combination of subject, kind and level. */
 const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
@@ -45,7 +45,8 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
         isSilent(track, nowMillis)
       )
     case "unnamed": {
-      // Nothing counts its successes. So a fault stays for a day, in which a nightly run would repeat it.
+      // The successes of a transaction without a name are not reported, so no success can end this problem. It is
+      // listed for a day instead. That is long enough for a nightly run to fail again, if it still does.
       if (course?.fault === undefined || nowMillis - course.fault.atMillis > dayMillis) return []
       const message = `has failed ${some(course.faults, "time")}`
       return about(
@@ -56,6 +57,8 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
     case "lock": {
       // A leader is meant to lose its lock some day.
       if (name.startsWith(`${electionTree}/`)) return []
+      // If callers have tried the lock well after its last use, and have given up, the work is still being started. So
+      // it is not reported as work that has stopped running.
       const isSkipped =
         (past.of("skip", name)?.total.course?.lastMillis ?? 0) > (course?.lastMillis ?? 0) + recentMillis
       return about(
@@ -85,7 +88,7 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
   }
 }
 
-/** Only for administrators. */
+/** Returns all problems of this file. Show them only to administrators, because they are not filtered by rights. */
 export const reportedProblems = Effect.fnUntraced(function* (look: Look) {
   const found = look.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(look, track)))
   const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)

@@ -29,7 +29,10 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
   return steps
 })
 
-/** Makes steps until it has `most` entries. Of the unreadable ones, it keeps only their number and the first. */
+/**
+ * Runs the steps of a search until it has found `most` entries, or the search has ended. Of the entries that can't be
+ * read, it keeps only their number and the first one.
+ */
 const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, most: number) {
   const count = yield* progress("entries", yield* entry.handle.size)
   const matches = new Map<string, Found>()
@@ -40,7 +43,7 @@ const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps
     const step = yield* steps(cursor)
     for (const each of step.found) {
       const id = JSON.stringify(toJson(entry.key, each.key))
-      // Only a warning needs the index keys.
+      // `cells` has the entry's index key. It is printed only if there is a warning, which refers to it.
       if (!matches.has(id)) matches.set(id, step.warning === undefined ? { ...each, cells: undefined } : each)
     }
     if (step.warning !== undefined) warnings.add(step.warning)

@@ -53,8 +53,8 @@ export const set = Command.make(
     const at = yield* fromText("key", map.key, key)
     const next = yield* fromText("value", map.value, value)
     const indexes = yield* checkIndexes(map.handle)
-    // Not `set`, because only the map's application knows its default time to live. This keeps the expiry time of the
-    // entry.
+    // This uses `modifyAt`, which keeps the expiry time of the entry. `set` would replace it, and only the map's
+    // application knows the right default time to live.
     yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
     for (const index of indexes) yield* Console.error(`The next process that reads the index ${index} updates it.`)
   }, inStore)

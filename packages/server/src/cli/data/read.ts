@@ -29,7 +29,10 @@ const valueAt = Effect.fnUntraced(function* (
   return (yield* entry.handle.has(key)) ? Option.some(toJson(entry.key, key)) : Option.none()
 })
 
-/** A terminal would obey some bytes, so it gets Base64, as JSON does. */
+/**
+ * Prints raw bytes, except to a terminal or with `--json`, where it prints Base64. A terminal would take some bytes for
+ * control sequences.
+ */
 const printBytes = Effect.fnUntraced(function* (isJson: boolean, bytes: Uint8Array) {
   const stdio = yield* Stdio.Stdio
   if (isJson || (yield* stdio.stdoutIsTerminal)) return yield* printValue(isJson, Buffer.from(bytes).toString("base64"))
@@ -87,7 +90,10 @@ const bounds = {
 
 type Bounds = Command.Command.Config.Infer<typeof bounds>
 
-/** Reads the first parts of a tuple as its keys are printed. For all other keys, the text itself is the prefix. */
+/**
+ * Parses `--prefix`. If the keys are tuples, the text is JSON with their first parts, in the form in which keys are
+ * printed. For all other keys, the text itself is the prefix.
+ */
 const prefixOf = ({ ast }: Schema.Constraint, text: string) => {
   if (ast._tag !== "Arrays") return Effect.succeed(text)
   return Effect.map(fromText("prefix", firstPartsOf(ast), text), (found) => found as ReadonlyArray<Part>)

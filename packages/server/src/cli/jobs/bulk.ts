@@ -29,8 +29,8 @@ const period = (flag: string, which: string) => ({
 })
 
 /**
- * A flag for a text to search for. It refuses the empty text, which every job contains, and which a shell passes for a
- * variable that is not set.
+ * A flag for a text to search for. It refuses the empty text, because that would match every job, and a shell passes it
+ * by accident when a variable is not set.
  */
 const part = (flag: string, description: string) =>
   Flag.map(optional(Flag.withSchema(Flag.String(flag), Schema.NonEmptyString), description), Option.getOrUndefined)

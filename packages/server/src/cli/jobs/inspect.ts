@@ -67,7 +67,7 @@ export const show = Command.make(
       progress,
       checkpoint: found.value.checkpoint,
       result,
-      // A parent that has lost a child is dead without an attempt, so only this says why.
+      // A job can be dead without any attempt, because one of its children has failed. Then only this field says why.
       failure
     })
     for (const [field, each] of fields)

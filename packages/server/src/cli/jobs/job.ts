@@ -115,6 +115,7 @@ const controlsRow = (
   { heldUntilMillis, isPaused, maxActive, rateLimit }: Controls,
   isGroup: boolean
 ): Row => {
+  // A limit is `null` if an operator has removed it, and `undefined` if the application's own option applies.
   const shown = (limit: number | string | null | undefined) =>
     limit === undefined ? `as in ${isGroup ? "add" : "make"}` : (limit ?? "none")
   return {

@@ -132,14 +132,16 @@ const show = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Prints an execution: its steps, what it waits for, and why it has stalled or failed"))
 
-/** Prints an execution that was ended by force, with what a person must now undo. */
+/**
+ * Prints an execution that was ended by force, with the compensations that did not run. A person must undo that work.
+ */
 const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: string, json: boolean) {
   const owed = (yield* Workflows.show(workflow, id))?.owed ?? []
   if (json) return yield* printValue(json, { id, owed })
   yield* Console.log([id, ...owed.map((what) => `  not undone: ${what}`)].join("\n"))
 })
 
-/** Prints each execution that it has changed. */
+/** Applies an action to executions, and prints the id of each one that it has changed. Fails if there are others. */
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
   executions: ReadonlyArray<string>,

@@ -1,7 +1,9 @@
 /**
- * The table of a map or a set: its columns, and the row of an entry. Pure.
+ * Describes the SQL table that `weft query` makes of a map or a set: its columns, and the row for each entry. Pure.
  *
- * The columns are those of all Schemas that may still have entries. So an entry of an older Schema keeps all its fields.
+ * The table has the columns of all Schemas that may still have entries. So an entry with an older Schema keeps all its
+ * fields. A *retired* Schema has no entries any more. A `Member` is one of the types that a value can have
+ * (`members.ts`).
  */
 import type * as Schema from "effect/Schema"
 import { redactor } from "@weft/domain/core/values/Secrets"
@@ -12,7 +14,7 @@ import { commonType, type Member, type Type } from "./members.ts"
 import { distinctNames, freeName } from "./names.ts"
 import { ValueReader } from "./ValueReader.ts"
 
-/** What a column has of an entry. `index` counts the parts of a key that is a tuple. */
+/** Which part of an entry a column shows. If the key is a tuple, `index` is the position within it. */
 type Origin =
   | { readonly from: "key"; readonly index: number | undefined }
   | { readonly from: "field"; readonly field: string }
@@ -21,21 +23,24 @@ type Origin =
 export type Column = Origin & {
   readonly name: string
   readonly type: Type
-  /** Whether it has only masks, because it is `Redacted` and not revealed. */
+  /** Whether the column shows masks in place of its values, because they are `Redacted` and `--reveal` is not given. */
   readonly isHidden: boolean
 }
 
-/** A value with more fields stays JSON, because SQLite allows only 2,000 columns. */
+/** A struct with more fields than this goes into one JSON column, because SQLite allows only 2,000 columns. */
 const maxFields = 1000
 
-/** The fields of a value that is always a struct, or else `undefined`. A record has no fixed fields. */
+/**
+ * Returns the field names if all these members are structs, or else `undefined`. A `Schema.Record` does not count as a
+ * struct, because it has no fixed fields.
+ */
 const fieldsOf = (members: ReadonlyArray<Member>): ReadonlyArray<string> | undefined => {
   if (!members.every(({ shape }) => shape.t === "struct" && shape.index.length === 0)) return undefined
   const fields = new Set(members.flatMap(({ shape }) => Object.keys((shape as ShapeOf<"struct">).fields)))
   return fields.size > 0 && fields.size <= maxFields ? [...fields] : undefined
 }
 
-/** How many parts a key has, if it is always a tuple without a rest. */
+/** Returns the number of parts of a key if it is always a tuple without a rest element, or else `undefined`. */
 const lengthOf = (members: ReadonlyArray<Member>): number | undefined => {
   const lengths = members.map(({ shape }) =>
     shape.t === "array" && shape.rest.length === 0 ? shape.elements.length : 0
@@ -70,7 +75,7 @@ export class Table {
     this.collection = collection
     this.schemas = schemas
     this.reveal = reveal
-    // What any Schema has as a secret is hidden in the entries of all Schemas.
+    // If a field is `Redacted` in any of the Schemas, it is hidden in the entries of all Schemas.
     this.redactKey = reveal ? (json) => json : redactor(schemas.map(({ key }) => key))
     this.redactValue = reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
     this.keys = ValueReader.of(schemas.at(-1)!.key)
@@ -83,7 +88,10 @@ export class Table {
     this.columns = this.makeColumns()
   }
 
-  /** Fields keep their names. The other columns give way to them. */
+  /**
+   * The columns of fields get their names first. If a field is called `key`, `value` or `_schema`, the column that
+   * usually has this name gets another one.
+   */
   private makeColumns(): ReadonlyArray<Column> {
     const inUse = [...this.values.values()].filter(({ isRetired }) => !isRetired)
     const fields = [...new Set(inUse.flatMap((values) => values.fields ?? []))]

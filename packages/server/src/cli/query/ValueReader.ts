@@ -1,8 +1,11 @@
 /**
  * Reads the JSON that `JsonCodec` has made of a value, and returns what it means to SQL. Pure.
  *
- * That JSON has dates and large numbers as strings, and wraps an `Option` and the ambiguous members of unions in objects. A
- * query could compare none of these. So this unwraps and converts them, at any depth.
+ * That JSON has dates and large numbers as strings. It wraps an `Option` in an object. It also wraps a member of a
+ * union that could be mistaken for another one, as `{ "$weft": NAME, value }`. Such a name is a *mark*. A query could
+ * compare none of these, so this file unwraps and converts them, at any depth.
+ *
+ * A `ValueReader` reads one position within a value, and knows the `Member`s there: the types that the Schema allows.
  */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Option from "effect/Option"
@@ -20,7 +23,10 @@ const decimalOfKey = Schema.decodeUnknownOption(sortable(Schema.BigDecimal))
 /** A time with a zone, in ISO 8601 or as in HTTP. The name of a zone may follow. */
 const timePattern = /^([+-]?\d{4,6}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d)|.* GMT)(?:\[.*\])?$/
 
-/** An application may have its own way to write the type. Its text then stays as it is. */
+/**
+ * Converts a string that stands for a value of `type`. A string that can't be parsed stays as it is, because an
+ * application may have its own encoding of that type.
+ */
 const ofText = (type: Member["type"] | undefined, text: string): Plain => {
   switch (type) {
     case "date": {
@@ -41,7 +47,7 @@ const ofText = (type: Member["type"] | undefined, text: string): Plain => {
   }
 }
 
-/** In milliseconds. */
+/** Converts the JSON of a `Duration` to milliseconds. */
 const ofDuration = ({ _tag, value }: Schema.JsonObject): Plain => {
   if (_tag === "Millis") return value as number
   if (_tag === "Nanos") return ofDecimal(BigDecimal.make(BigInt(value as string), 6))
@@ -62,6 +68,7 @@ export class ValueReader {
     readonly member: Member
     readonly tags: ReadonlyArray<readonly [string, string]>
   }>
+  /** The readers of the fields and elements of this value. Each is made when it is first needed. */
   private readonly below = new Map<string, ValueReader>()
 
   static of(shape: Shape): ValueReader {
@@ -83,7 +90,7 @@ export class ValueReader {
     return this.has("option") ? [...own, ...this.inOption().members] : own
   }
 
-  /** The members of one field of these structs, or of one element of these tuples. */
+  /** Returns the members that the field or tuple index `step` can have, within the structs or tuples `of`. */
   membersAt(step: string, of: ReadonlyArray<Member>): ReadonlyArray<Member> {
     return new ValueReader(this.layouts, partsAt(step, of)).members
   }
@@ -103,6 +110,7 @@ export class ValueReader {
     return this.allMembers.some((member) => member.type === type && (form === undefined || member.form === form))
   }
 
+  /** Whether every member that is written as a JSON number is a date, so that a number here can only be a date. */
   private areAllDates(): boolean {
     return this.allMembers.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
   }
@@ -111,7 +119,10 @@ export class ValueReader {
     return this.structs.length === 1 && this.allMembers.every(({ form }) => form === "object" || form === "null")
   }
 
-  /** Without a mark, a string is the first member that is written as one. A number is so only if JSON lacks it. */
+  /**
+   * Returns the type that a JSON string without a mark stands for. That is text if the value can be text, and else the
+   * first member that is written as a string. If there is none, it is a number that JSON can't express, such as "NaN".
+   */
   private typeOfText(): Member["type"] | undefined {
     const fitting = this.allMembers.filter(({ form }) => form === "string" || form === "any")
     if (fitting.some(({ type }) => type === "text" || type === "any")) return "text"
@@ -119,7 +130,7 @@ export class ValueReader {
   }
 
   private readMarked(mark: string, value: Schema.Json): Plain {
-    // A second member of the same name gets a number.
+    // If two members have the same name, the mark of the second one ends with a number, as in "Date 2".
     const name = mark.replace(/ \d+$/, "")
     if (typeof value === "string") return ofText(typeOfMark(name), value)
     return Predicate.isObject(value) ? this.readObject(value as Schema.JsonObject) : this.read(value)
@@ -131,6 +142,7 @@ export class ValueReader {
     const arrays = this.allMembers.filter(({ shape }) => shape.t === "array")
     const named = Math.max(0, ...arrays.map(({ shape }) => (shape as ShapeOf<"array">).elements.length))
     return array.map((element, i) => {
+      // All elements after the named ones of a tuple have the same shape, so they share one reader.
       const step = String(Math.min(i, named))
       return this.reader(`[${step}`, () => partsAt(step, arrays)).read(element)
     })
@@ -138,7 +150,7 @@ export class ValueReader {
 
   private readObject(object: Schema.JsonObject): Plain {
     const fitting = this.structs.filter(({ tags }) => tags.every(([name, tag]) => JSON.stringify(object[name]) === tag))
-    // A struct of the application may have the same tag as one of Effect's types.
+    // A struct of the application may have a `_tag` such as "Some", too. It must not be read as Effect's type.
     const isOwn = fitting.some(({ tags }) => tags.length > 0)
     const tag = !isOwn && typeof object["_tag"] === "string" ? object["_tag"] : ""
     if (this.has("option") && (tag === "Some" || tag === "None")) return this.inOption().read(object["value"] ?? null)

@@ -65,7 +65,8 @@ export const copy = Effect.fnUntraced(function* (
   const add = Effect.fnUntraced(function* ({ entries, name, schemas }: Entries.Batch) {
     const planned = tables.find(({ collection }) => collection === name)!
     if (schemas.length === 0) return yield* refuse(`${name} was dropped a moment ago. The query has no result.`)
-    // A deploy may have added a Schema since the catalog was read. The batch has those of the copied version.
+    // A deploy may have added a Schema since the catalog was read. So make the table anew from the Schemas of the
+    // batch, which are those at the version that is copied.
     if (!copies.has(name)) {
       copies.set(name, yield* writing(() => new TableCopy(database, new Table(planned.name, name, schemas, reveal))))
     }
@@ -99,7 +100,10 @@ export const refuseExisting = Effect.fnUntraced(function* (path: string) {
   }
 })
 
-/** Fills a new database beside `path`, which only its owner may read. It gets its name when it is complete. */
+/**
+ * Creates a database at `path`, which only its owner may read. It is filled under a temporary name in the same folder,
+ * and renamed when it is complete.
+ */
 export const inNewFile = Effect.fnUntraced(function* <A, E, R>(
   path: string,
   fill: (database: Database) => Effect.Effect<A, E, R>

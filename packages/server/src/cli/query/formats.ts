@@ -6,7 +6,7 @@ import { base64Of, type Cell } from "./cells.ts"
 
 export interface Heading {
   readonly name: string
-  /** Whether it is a column of a table that has JSON. */
+  /** Whether the result column comes from a table column that holds JSON. */
   readonly isJson: boolean
 }
 
@@ -20,7 +20,10 @@ const plainText = (cell: NonNullable<Cell>): string => (cell instanceof Uint8Arr
 /** In a terminal, one long text must not push all other columns out of sight. */
 const maxShownLength = 60
 
-/** The first rows set the widths. Later rows only widen them, so a large result needs no memory. */
+/**
+ * Formats rows as a table. The first page of rows sets the widths of the columns, and later pages can only widen them.
+ * So a large result is printed page by page, and need not fit into memory.
+ */
 export const asTable =
   (isTerminal: boolean): Format =>
   (headings) => {
@@ -52,7 +55,10 @@ const uniqueNames = (headings: ReadonlyArray<Heading>): ReadonlyArray<string> =>
   return names
 }
 
-/** Most readers of JSON would round an integer beyond 2^53, and JSON has no infinity. These become strings. */
+/**
+ * A reviver for `JSON.parse`. It turns integers beyond 2^53 into strings, because most readers of JSON would round
+ * them. It does the same with infinities, which JSON lacks.
+ */
 const keepDigits = (_: string, value: unknown, context?: { readonly source?: string }): unknown => {
   if (typeof value !== "number" || Number.isSafeInteger(value)) return value
   if (!Number.isFinite(value)) return String(value)
@@ -63,7 +69,7 @@ const jsonOf = (cell: Cell, { isJson }: Heading): unknown => {
   if (typeof cell === "bigint") return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell)
   if (typeof cell === "number") return Number.isFinite(cell) ? cell : String(cell)
   if (typeof cell !== "string") return cell && base64Of(cell)
-  // In a UNION, other text may follow the JSON of a column.
+  // With a UNION, a JSON column may also have plain text from another column. So the text is not sure to parse.
   const isNested = cell === maskText || (isJson && /^[[{]/.test(cell))
   return isNested
     ? Result.getOrElse(
@@ -80,7 +86,7 @@ export const asJson: Format = (headings) => {
   return (rows) => rows.map((row) => `{${row.map(fieldOf).join(",")}}`)
 }
 
-/** NULL is nothing, and an empty string has quotes. */
+/** Formats one CSV field. NULL becomes an empty field, and an empty string becomes `""`, so that the two differ. */
 const csvOf = (cell: Cell): string => {
   const text = cell === null ? undefined : plainText(cell)
   return text !== undefined && /^$|[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : (text ?? "")

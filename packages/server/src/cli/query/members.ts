@@ -1,8 +1,9 @@
 /**
  * Says which types the values of a stored Schema can have, and how their JSON looks. Pure.
  *
- * The store has no code, so a transformed value is known only in its encoded form. But its shape still names the type that
- * the application gets. So a string or a number that stands for a date is a date here, too.
+ * The store keeps only the shape of a Schema, not its code. So a value that the application transforms is known here
+ * only in its encoded form. But the shape still names the decoded type. So if the application decodes a string or a
+ * number to a date, it is a date here, too.
  */
 import { isInt, isRedacted, type Shape, type ShapeOf } from "@weft/domain/core/values/Shape"
 import { kindOf, type Layouts, numberLayout } from "@weft/domain/core/values/ShapeLayout"
@@ -20,7 +21,7 @@ export type Type =
   | "json"
   | "any"
 
-/** One possibility for a value. A Schema that is no union has one. */
+/** One of the types that a value can have: a member of a union. A Schema that is no union has a single member. */
 export interface Member {
   readonly type: Type | "null" | "option"
   /** The type of its JSON. */
@@ -36,7 +37,10 @@ const text: Look = { type: "text", form: "string" }
 const date: Look = { type: "date", form: "string" }
 const nothing: Look = { type: "null", form: "null" }
 
-/** By the kind of a leaf, or the name of one of Effect's types. `JsonCodec` names its marks alike. */
+/**
+ * The type and the JSON form of simple shapes. The key is the kind of a primitive, or the name of one of Effect's
+ * types. `JsonCodec` uses the same names for its *marks*: the `$weft` tags that tell the members of a union apart.
+ */
 const looks: ReadonlyMap<string, Look> = new Map<string, Look>([
   ["String", text],
   ["Symbol", text],
@@ -67,7 +71,10 @@ const lookOf = (shape: Shape): Look => {
   return { type: isWhole ? "integer" : "real", form: "number" }
 }
 
-/** Recognizes Effect's encodings of dates and numbers. An application names one of its own by `storedAs`. */
+/**
+ * Returns the type of a transformed value if it has one of Effect's own encodings of dates and numbers. Returns
+ * `undefined` for others, such as an encoding that the application has named with `storedAs`.
+ */
 const lookOfCoded = (layouts: Layouts, { encoded, storedAs, type: decoded }: ShapeOf<"coded">): Look | undefined => {
   const [stored, ...others] = layouts.stored(encoded)
   if (stored === undefined || others.length > 0 || ![undefined, "HTTP date"].includes(storedAs)) return undefined
@@ -92,7 +99,9 @@ const structOfResult = ({ of: [success, failure] }: ShapeOf<"declared">): Shape 
   index: []
 })
 
-/** What the JSON of a shape follows, unless that is the shape itself. */
+/**
+ * Returns the shape that determines the JSON of `shape`, such as its encoded side. `undefined` if `shape` itself does.
+ */
 const encodedOf = (shape: Shape): Shape | undefined => {
   if (shape.t === "declared" && shape.id === "effect/schema/Result") return structOfResult(shape)
   return shape.t === "coded" || shape.t === "declared" ? shape.encoded : undefined

@@ -33,7 +33,7 @@ const onlySelect = "`weft query` runs only a SELECT. It works on a copy, so it c
 export const plan = (database: Database, catalog: Catalog, sql: string): Result.Result<ReadonlyArray<Use>, string> =>
   Result.gen(function* () {
     const query = sql.replace(blank, "")
-    // SQLite runs some PRAGMAs while it prepares them.
+    // Refuse other statements before `prepare`, because SQLite runs some PRAGMAs while it prepares them.
     if (!/^(select|with|values)\b/i.test(query)) {
       return yield* Result.fail(`${onlySelect} Write the query in quotes, as in "SELECT * FROM users".`)
     }
@@ -50,7 +50,8 @@ export const plan = (database: Database, catalog: Catalog, sql: string): Result.
       return true
     })
     const view = freeName("the query", namesOf(tables))
-    // A view can neither write nor have parameters, which would silently be NULL.
+    // Creating a view of the query also checks it. SQLite refuses a view that writes, or one that has parameters, which
+    // would otherwise silently be NULL.
     yield* Result.try({
       try: () => database.prepare(`CREATE VIEW ${quoted(view)} AS ${query}`).run(),
       catch: (error) =>
@@ -72,6 +73,9 @@ const namesOf = (named: ReadonlyArray<{ readonly name: string }>) => named.map((
 const mentions = (query: string, name: string): boolean =>
   name.split(/["'`]/).every((part) => folded(query).includes(folded(part)))
 
+/**
+ * Whether the query names a column. Renames the column for a moment, and looks whether SQLite has rewritten the view.
+ */
 const isNamed = (database: Database, view: string, table: Table, { name }: Column): boolean => {
   const textOfView = () => database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
   const before = textOfView()
@@ -81,14 +85,18 @@ const isNamed = (database: Database, view: string, table: Table, { name }: Colum
     database.exec(`ALTER TABLE ${quoted(table.name)} RENAME COLUMN ${quoted(name)} TO ${quoted(other)}`)
     return textOfView() !== before
   } catch {
-    // SQLite can't follow the name through USING or `*`. It then refuses, because the view would break.
+    // SQLite refuses to rename a column that the query reaches through USING or through the `*` of a subquery, because
+    // the view would break. So the query uses it.
     return true
   } finally {
     database.exec("ROLLBACK")
   }
 }
 
-/** A condition on masks would give a wrong answer. */
+/**
+ * Returns a refusal if the query names a hidden column. It has only masks, so a condition on it would be answered
+ * wrongly.
+ */
 const hiddenColumnIn = (uses: ReadonlyArray<Use>): string | undefined => {
   const [name] = uses.flatMap(({ columns, table }) =>
     columns.filter(({ isHidden }) => isHidden).map((column) => `${table.name}.${column.name}`)
@@ -96,11 +104,17 @@ const hiddenColumnIn = (uses: ReadonlyArray<Use>): string | undefined => {
   return name && `${name} is Redacted, so the copy would have only a mask for it. To use it, add --reveal.`
 }
 
-/** A literal with a time of day, unless it is the first argument of a function that converts it. */
+/**
+ * Matches a string literal with a date and a time of day, unless it is the first argument of a function that converts
+ * it.
+ */
 const timeLiteral =
   /(?<!\b(?:cast|date|datetime|julianday|time|timediff|unixepoch)\s*\(\s*)'(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::[\d.]+)?)(Z|[+-]\d\d:\d\d)?'/gi
 
-/** Dates are compared as text. So a time in another format would be right for other days, and wrong within its own. */
+/**
+ * Returns a refusal if the query has a time that is not in SQLite's format. Dates are compared as text. So a literal
+ * such as '2030-01-31T07:00Z' would compare correctly with times of other days, but wrongly with those of the same day.
+ */
 const foreignTimeIn = (query: string, uses: ReadonlyArray<Use>): string | undefined => {
   if (!uses.some(({ columns }) => columns.some(({ type }) => ["any", "date", "json"].includes(type)))) return undefined
   for (const [literal, time, zone] of query.matchAll(timeLiteral)) {

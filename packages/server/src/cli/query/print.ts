@@ -26,7 +26,7 @@ export const print = Effect.fnUntraced(function* (
     Stream.encodeText
   )
   yield* Effect.catch(Effect.scoped(writeStdout(bytes)), (error) =>
-    // A reader such as `head` has all that it wants.
+    // A reader such as `head` has closed the pipe, because it has all that it wants. That is no error.
     Predicate.hasProperty(error, "code") && error.code === "EPIPE"
       ? Effect.void
       : refuse(`The query has failed: ${error.message}. Rows that were printed are not the whole result.`)
@@ -51,8 +51,9 @@ const nextPage = (rows: Iterator<ReadonlyArray<Cell>>): readonly [Rows, boolean]
 }
 
 /**
- * SQLite may compute a row for hours, and no handler of a signal can run meanwhile. So this removes the handlers, and Ctrl-C
- * ends the process at once. Nothing needs a cleanup by then: the store is closed, and a temporary copy has no name.
+ * Removes the signal handlers until the scope ends, so that Ctrl-C ends the process at once. SQLite may compute for
+ * hours on one row, and no handler could run meanwhile. Nothing needs a cleanup by then: the store is closed, and the
+ * file of a temporary copy is already unlinked.
  */
 const endedBySignals = Effect.forEach(["SIGINT", "SIGTERM"] as const, (signal) =>
   Effect.acquireRelease(
@@ -80,7 +81,8 @@ export const printResult = Effect.fnUntraced(function* (format: Format, database
     Effect.try({
       try: () => {
         const [page, hasMore] = nextPage(rows)
-        // Node 22 may collect a statement that only its iterator refers to. So the stream holds it.
+        // Node 22 may garbage-collect a statement that only its iterator refers to. So the statement is passed on as
+        // the state of the stream, which keeps it alive.
         return [[page], hasMore ? Option.some(statement) : Option.none()] as const
       },
       catch: (error) => new Cause.UnknownError(error, messageOf(error))

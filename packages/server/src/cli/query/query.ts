@@ -1,6 +1,6 @@
 /**
- * The command `weft query`. It copies the maps that a query names into SQLite, and runs the query there. So joins and groups
- * work on every store, and a store or a server only serves the reads of an export.
+ * The command `weft query`. It copies the maps that a query names into SQLite, and runs the query there. So joins and
+ * GROUP BY work on every store, and the store or the server has no more work than for an export.
  */
 import { resolve } from "node:path"
 import * as Console from "effect/Console"
@@ -25,7 +25,7 @@ import type { Column, Table } from "./Table.ts"
 /** The size of the store's read cache. The copy reads each entry once, so a larger one would only take memory. */
 const cacheBytes = 16 * 1024
 
-/** What the name and the type of a column don't say. */
+/** Returns the note that the list of columns shows beside the name and the type of a column. */
 const remarkOn = (table: Table, column: Column): string =>
   [
     table.name !== table.collection && `of the collection ${JSON.stringify(table.collection)}`,

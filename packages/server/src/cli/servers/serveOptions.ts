@@ -11,7 +11,7 @@ import type * as StoreServer from "../../StoreServer.ts"
 import { token } from "../common.ts"
 import { json, optional, toggle, withDefault } from "../flags.ts"
 
-/** A whole number from 1 on. The server has the default. */
+/** A flag for a whole number of at least 1. It has no default here, because the server applies its own. */
 const setting = (name: string, description: string) =>
   Flag.Int(name).pipe(
     Flag.withSchema(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))),

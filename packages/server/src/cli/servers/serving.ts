@@ -60,17 +60,20 @@ export const run = Effect.fnUntraced(function* (given: ServeOptions) {
       `${Backends.withoutPassword(store)} is a server, so nothing was started. Name the store to serve, such as file:PATH.`
     )
   }
-  // `Config` takes an empty variable for a missing one. But here a secret that failed to load must not open the server.
+  // `Config` treats an empty variable as a missing one. But an empty WEFT_TOKEN may be a secret that has failed to
+  // load, and the server must not start without a token then. So pass it on as an empty token, which the server
+  // refuses.
   const fixed = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
   const paths = { adminTokens: given.adminTokens, users: given.users, cert: given.cert, key: given.key, ca: given.ca }
   const { tls, token, updates, users } = yield* readCredentials(paths, fixed)
   const admin = Option.getOrUndefined(given.admin)
   const settings = { ...given, token, admin, users, tls, updates }
   const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
-  // `loadModule` has checked the members.
+  // The cast is safe, because `loadModule` has checked what the module exports.
   const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
   if (Option.isSome(httpPort)) yield* checkSafety({ host: httpHost, token, users, allowAnyone })
-  // The page knows no certificates. Without tokens it would let in those whom the server refuses.
+  // The page can't check client certificates. If the server relies on these alone, there is no page, because it would
+  // let in people whom the server refuses.
   const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
   const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
   const collections = Object.values(members ?? {}).filter(Predicate.isObject)

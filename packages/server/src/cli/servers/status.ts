@@ -85,7 +85,8 @@ export const status = Command.make(
         answerMillis
       }
     })
-    // Servers that do not run are reported at once. A slow one has some time, and then the next one is asked.
+    // Allow one retry for each further server. So if none runs, the command fails at once, after it has tried each one.
+    // A slow server gets some time before the next one is asked.
     const servers = url.split(",").length
     const retry = Schedule.spaced("100 millis").pipe(Schedule.upTo({ times: servers - 1 }))
     const connection = connectionTo(url, credentials)
@@ -124,7 +125,7 @@ export const problems = Command.make(
       return { found: status.problems, isEmpty: entries.length === 0 }
     })
     const { found, isEmpty } = yield* onStore(options, read).pipe(
-      // Opening a file needs some space, too.
+      // If the disk is full, the file may not even open. Report that as a problem, instead of failing.
       Effect.catchTag("StoreError", (error) =>
         ofDisk.length > 0 && error.isOutage
           ? Effect.succeed({ found: [error.reason.message, ...ofDisk].map((line) => ofTheStore(line)), isEmpty: false })

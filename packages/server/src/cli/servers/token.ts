@@ -62,6 +62,7 @@ const create = Command.make(
         return yield* refuse(
           `${JSON.stringify(name.value)} can't be a name. No token was made. Use letters and digits.`
         )
+      // Appending nothing creates the file if there is none, so that it can be read.
       yield* write(file.value, "", "a")
       const { text } = yield* read(file.value)
       yield* write(file.value, `${text === "" || text.endsWith("\n") ? "" : "\n"}${name.value}:${hash}\n`, "a")
@@ -107,7 +108,8 @@ const hash = Command.make(
     if (Option.isNone(file) && Option.isNone(token)) return yield* refuse("Set WEFT_TOKEN, or name a file by --file.")
     const content = Option.isSome(file) ? yield* read(file.value) : undefined
     const given = content?.tokens.map((line) => line.token) ?? Option.toArray(token)
-    // A server can't tell from a hash how long its token is.
+    // Check the length now. Once a token is replaced by its hash, the server can no longer refuse it for being too
+    // short.
     if (given.some((each) => Redacted.value(each).length < Tokens.minLength))
       return yield* refuse(
         `A token has fewer than ${Tokens.minLength} characters, so its hash would not hide it. Nothing was changed. Make another one with \`weft token create\`.`

@@ -67,15 +67,17 @@ const handleOf = (entry: Catalog.Entry | Catalog.Unreadable): Effect.Effect<Name
 const maxRestarts = 10
 
 /**
- * The lines of an export. Its version is fixed only with its first line. A collection that has appeared by then would be
- * missing, so the export begins again.
+ * Returns the lines of an export. The collections must be listed before the export begins, but its version is fixed
+ * only when its first line is read. A collection that was created in between would be missing. So this lists them again
+ * after the first line, and starts over if there is a new one.
  */
 export const linesOf = (
   names: ReadonlyArray<string>,
   restarts = 0
 ): Stream.Stream<string, StoreError | CliError.UserError, Store> =>
   Effect.gen(function* () {
-    // An export of all collections must not leave out those that a user may not read.
+    // This uses the whole catalog, not `readable`. If a user may not read all collections, the export must fail instead
+    // of leaving some out.
     const entries = yield* names.length === 0
       ? Catalog.list
       : Effect.map(Effect.forEach(new Set(names), Catalog.get), Arr.getSomes)
@@ -95,7 +97,7 @@ export const linesOf = (
     )
   }).pipe(Stream.unwrap)
 
-/** Ends a command: shows its errors, and removes the line of its progress. */
+/** Wraps a command: shows its errors, and removes its progress line when it ends. */
 const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | PlatformError | StoreError, R>) =>
   Effect.scoped(self).pipe(
     Effect.catchIf(
@@ -107,7 +109,9 @@ const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | Platform
 
 const textOf = (error: Error): string => (StoreError.is(error) ? error.reason.message : error.message)
 
-/** Writes beside the file, and renames when all is on the disk. So the file is complete, or as it was before. */
+/**
+ * Writes to a temporary file beside `path`, syncs it, and renames it. So `path` is either complete or as it was before.
+ */
 const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream.Stream<Uint8Array, E, R>) {
   const fs = yield* FileSystem.FileSystem
   const partial = `${path}.${process.pid}.partial`
@@ -124,7 +128,7 @@ const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream
   )
 })
 
-/** Refuses to replace anything but an export, such as the store itself or a device. */
+/** Fails if `path` exists and is neither empty nor an export. It could be the store itself, or a device. */
 const checkReplaceable = Effect.fnUntraced(function* (path: string) {
   const fs = yield* FileSystem.FileSystem
   if (!(yield* fs.exists(path))) return
@@ -230,7 +234,7 @@ export const imported = Command.make(
       ),
       Effect.onInterrupt(() => (hasChanged() ? Console.error(`${incomplete()}.`) : Effect.void))
     )
-    // A wrong line must not come to light after the collections were emptied.
+    // With `--replace`, a dry run comes first. Otherwise a bad line would be found after the collections were emptied.
     const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
     const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
     yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)

@@ -55,7 +55,10 @@ const showFileError = <A, E, R>(self: Effect.Effect<A, E | PlatformError, R>, me
     (error) => refuse(`${meaning()}: ${error.cause instanceof Error ? error.cause.message : error.message}`)
   )
 
-/** Returns what is corrupt in a file store. Reads would not notice a key that a corrupt page hides. */
+/**
+ * Returns what is corrupt in a file store. A backup needs this check, because ordinary reads would silently miss the
+ * keys on a corrupt page.
+ */
 const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<string>, StoreError> =>
   Effect.catchReason(
     Effect.map(FileBackend.integrity(settings), ({ corruptions }) => corruptions),
@@ -66,7 +69,10 @@ const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<strin
 
 const exists = (path: string) => Effect.flatMap(FileSystem.FileSystem, (fs) => fs.exists(path))
 
-/** Returns the store to copy: the given one unless it is corrupt, or what can be read of it. */
+/**
+ * With `--corrupted`, saves what can be read of the store into a temporary one, and returns the Layer of that.
+ * Otherwise returns `undefined`, which means to copy the store itself, or fails if it is a corrupt file.
+ */
 const sourceOf = Effect.fnUntraced(function* (store: string, to: string, isCorrupted: boolean) {
   if (isCorrupted) {
     const fs = yield* FileSystem.FileSystem
@@ -120,7 +126,10 @@ export const backup = Command.make(
     )
 ).pipe(Command.withDescription("Copies a whole store of any kind into a new file, also while it is in use"))
 
-/** Runs a restore. A file that is missing or corrupt is made anew, and gets its name only when it is complete. */
+/**
+ * Runs `restore` on the target store. If that is a file which is missing, or which is corrupt and may be replaced, it
+ * fills a new file instead, and renames that when it is complete. `isInPlace` is `false` in that case.
+ */
 const onTarget = Effect.fnUntraced(function* <A, E, R>(
   options: Target,
   replace: boolean,

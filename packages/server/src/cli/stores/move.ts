@@ -22,7 +22,10 @@ const units: Record<Move.Progress["phase"], string> = {
   handOver: "cells left. Handing over"
 }
 
-/** Returns how to show the progress. No store knows its size, so the bar appears once a phase has read all cells. */
+/**
+ * Makes the callback that shows the progress. The size of a store is not known in advance. So a phase has a progress
+ * bar only if the phase before it has counted the cells.
+ */
 const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof progress>>>(), (context) => {
   let shown: { phase: string; cells: number; count: (cells: number) => Effect.Effect<void> } | undefined
   return Effect.fnUntraced(function* ({ cells, phase }: Move.Progress) {

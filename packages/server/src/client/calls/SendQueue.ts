@@ -1,8 +1,8 @@
 /**
- * Decides when a call may be sent. It waits here while there is no connection, while the send window is full, and while
- * an earlier call of its pipeline (`protocol/calls/callOrder.ts`) is not sent. So a client knows which calls it has never
- * sent, and calls that are retried arrive in their first order. The mutations of a page wait here for as long as an
- * outage lasts.
+ * Decides when a call may be sent. A call waits here while there is no connection, while the send window is full, and
+ * while an earlier call of its pipeline (`protocol/calls/callOrder.ts`) is not sent yet. Because calls wait here and
+ * not in the transport, the client knows which ones it has never sent, and retried calls are sent in their original
+ * order. The mutations of a page wait here for as long as an outage lasts.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -20,21 +20,24 @@ interface Pipeline {
    * cleared. A later success would prove nothing, because the server may have answered with a stored result.
    */
   followsUnknown: boolean
-  /** Set only if this is the pipeline of a page's mutations: those that have a copy in flight. */
+  /** The mutations that have a copy in flight. `undefined` unless this is the pipeline of a page's mutations. */
   readonly mutations: Set<QueuedCall> | undefined
 }
 
 /** A call in the send queue. */
 export interface QueuedCall {
   readonly number: number
-  /** What the call takes of the window. With 0, the window does not hold it back. */
+  /** How many bytes of the send window the call takes. With 0, the window does not hold it back. */
   readonly bytes: number
   pipeline: Pipeline | undefined
   /** An earlier call of its pipeline. See `previousOf`. */
   previous: QueuedCall | undefined
-  /** The position in the send window after its last copy. */
+  /** How many bytes the send window had counted in total when the last copy of this call was added. 0 before that. */
   sentUpTo: number
-  /** `idle`: before its first copy, or in a backoff. `starting`: its payload is being encoded. */
+  /**
+   * `idle`: before its first copy, or in a backoff. `queued`: it waits in `admission`. `starting`: its payload is being
+   * encoded. `sent`: the transport has it.
+   */
   state: "idle" | "queued" | "starting" | "sent"
   resume: ((admission: Effect.Effect<void, RpcClientError>) => void) | undefined
 }
@@ -46,9 +49,11 @@ const previousOf = (call: QueuedCall): QueuedCall | undefined => {
 }
 
 /**
- * Whether the success of `call` shows that an `earlier` call no longer holds up the pipeline. A server answers a call
- * only when the earlier calls that it had by then have ended, or have begun to wait. So if the earlier call is still
- * open, it waits, and later calls need not follow it. That holds only if its last copy was sent before that of `call`.
+ * Whether the success of `call` shows that the server has taken an `earlier` call out of the pipeline.
+ *
+ * A server answers a call only after the earlier calls that it has received have ended, or have begun to wait for data.
+ * So if the earlier call is still open, it must be waiting for data, and later calls need not be ordered after it. This
+ * reasoning needs the last copy of the earlier call to have been sent before that of `call`.
  */
 const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =>
   earlier?.state === "sent" && earlier.sentUpTo < call.sentUpTo
@@ -60,7 +65,7 @@ export interface Options {
   readonly randomName: () => string
   /** Runs a task in a later iteration of the event loop. */
   readonly later: (task: () => void) => void
-  /** Sends a probe for this window. */
+  /** Sends a probe: a call whose response shows that all bytes before it have arrived (`SendWindow.ts`). */
   readonly probe: (window: SendWindow) => void
 }
 
@@ -76,7 +81,7 @@ export class SendQueue {
   private isDue = false
   /** Why the last attempt to connect has failed. */
   private failure: RpcClientError | undefined
-  /** Whether that failure ends mutations, too. */
+  /** Whether that failure also ends the mutations. Otherwise they keep waiting for a connection. */
   private isFinal = false
   private wasConnected: boolean
 
@@ -183,9 +188,11 @@ export class SendQueue {
     if (pipeline === undefined) return
     if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
     if (pipeline.mutations?.delete(call) && this.unsent.size > 0) this.wake()
-    // A mutation that waits stays in its queue, because the store keeps its number.
+    // A success takes the earlier calls that wait for data out of the pipeline (`hasPassed`). Mutations are exempt: the
+    // store has a record of those that wait, so they keep their place.
     const passes = outcome === "succeeded" && pipeline.mutations === undefined
-    // For other outcomes, `previousOf` still lets go of the calls that have ended.
+    // `passes` is tested last on purpose: `previousOf` must run in any case, because it unlinks the calls that have
+    // ended.
     while (hasPassed(call, previousOf(call)) && passes) call.previous!.pipeline = undefined
   }
 
@@ -199,7 +206,8 @@ export class SendQueue {
   notConnected(failure: RpcClientError): void {
     if (this.options.isConnected()) return
     const denial = denialOf(Cause.fail(failure))
-    // The user may log in again. A client that has had a user never connects as another one (`ClientLogin.ts`).
+    // After `Unauthenticated`, the user may log in again, so the mutations keep waiting. They can't be sent as another
+    // user, because a client never changes its user (`ClientLogin.ts`).
     const mayReturn = denial === undefined || (denial.reason._tag === "Unauthenticated" && this.wasConnected)
     this.fail(failure, !mayReturn)
   }
@@ -220,7 +228,7 @@ export class SendQueue {
       if (call.state === "queued" && this.endsAtFailure(call)) call.resume!(Effect.fail(failure))
   }
 
-  /** Looks soon for calls that may go. */
+  /** Schedules a check for queued calls that may now be sent. */
   wake(): void {
     if (this.isDue) return
     this.isDue = true

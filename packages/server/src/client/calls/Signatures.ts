@@ -1,9 +1,10 @@
 /**
  * Finds out whether this client and its server fit together, as they may not during a deploy.
  *
- * A *signature* describes the Schemas with which the client has declared something that the server offers
- * (`protocol/calls/signatures.ts`). On each new connection, the client asks the server to compare them. No call waits
- * for that answer. Until it has come, each call carries its signature, and the server checks it there.
+ * A *member* is one of the things that the server offers, such as a function or a query. Its *signature* describes the
+ * Schemas with which the client has declared it (`protocol/calls/signatures.ts`). On each new connection, the client
+ * asks the server to compare these with its own. No call waits for that answer. Until it has come, each call carries
+ * its signature, and the server checks it as part of the call.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
@@ -17,7 +18,7 @@ interface Client {
   readonly fork: (effect: Effect.Effect<void>) => Fiber.Fiber<unknown, unknown>
 }
 
-/** Comparisons of one client in flight. After a deploy, all pages ask at once. */
+/** The most comparisons that one client has in flight. It is low, because after a deploy all pages ask at once. */
 const concurrency = 4
 
 export class Signatures {
@@ -27,11 +28,11 @@ export class Signatures {
    */
   isOutdated = false
   onChange = (): void => {}
-  /** By the tags of their members. */
+  /** The client's signatures, by the tag of their member. */
   private readonly own = new Map<string, Signature>()
   /** The members whose signature the present server need not see again. */
   private readonly accepted = new Set<string>()
-  /** Whether anything has not fitted the present server. */
+  /** Whether a signature or a call has turned out not to fit the server of the present connection. */
   private hasMisfit = false
 
   constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {
@@ -61,14 +62,18 @@ export class Signatures {
       this.hasMisfit = false
       if (isConnected()) comparing = client.fork(Effect.map(this.compareAll(client), () => this.publish()))
     }
-    // Without reports of connections, any call may reach another server. So all calls keep their signatures.
+    // A transport of the application does not say when it reconnects, so any call may reach another server. Then
+    // nothing is compared in advance, and every call carries its signature.
     if (!reportsConnections) return Effect.void
     for (const listeners of [onConnect, onDisconnect]) listeners.add(restart)
     restart()
     return Effect.addFinalizer(() => Effect.sync(() => [onConnect, onDisconnect].map((each) => each.delete(restart))))
   }
 
-  /** A failure does no harm, because the calls of that member keep their signature. */
+  /**
+   * Sends the digests of all signatures, and then the full text of those that differ from the server's. Failures are
+   * ignored: a member that is not accepted keeps sending its signature with each call.
+   */
   private compareAll({ ask }: Client): Effect.Effect<void> {
     if (this.own.size === 0) return Effect.void
     const digests = Array.from(this.own, ([tag, { digest }]) => [tag, digest])

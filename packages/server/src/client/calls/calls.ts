@@ -27,15 +27,15 @@ import { type Call, connect, type Connected, type Options, type Sent } from "./c
 import type { Resume } from "./resume.ts"
 import { Signatures } from "./Signatures.ts"
 
-/** What a client knows of the operation with a tag. */
+/** What a client knows of one operation. A *member* is a collection, function or other entry of the server's record. */
 export interface Route {
   readonly mode: Mode
   readonly isUpkeep: boolean
   /** Whether it runs in one transaction of its store. */
   readonly isTransaction: boolean
-  /** The key of its member's store. */
+  /** The key of the service for the store in which the member lives. */
   readonly store: string | undefined
-  /** The same for all operations of one collection or function. */
+  /** Identifies the member. It is the same for all of its operations, and names the pipeline of their writes. */
   readonly member: string
   /** The name of its member in the record. */
   readonly tag: string
@@ -56,7 +56,7 @@ interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "isMutation" |
 
 type Send = (tag: string, payload: unknown, sent: Sent) => unknown
 
-/** The result of a stream is the list of all its elements. */
+/** Sends one copy of a call. If the operation is a stream, the result is the list of all its elements. */
 const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect.Effect<unknown, unknown> => {
   try {
     const copy = send(tag, payload, sent)
@@ -68,7 +68,11 @@ const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect
   }
 }
 
-/** Returns the error of a function or a query for a defect which shows that the two sides differ, and that nothing was changed. */
+/**
+ * Returns the error `Outdated` if a defect shows that client and server have different declarations of a function or a
+ * query. Returns `undefined` for other members, and for a write whose result can't be read, because that has taken
+ * effect.
+ */
 const misfitOf = ({ mode, signature, tag }: Route, defect: unknown): StoreError | undefined => {
   if (signature === undefined && !tag.startsWith(liveTag(""))) return undefined
   if (isUnknownCall(defect)) return outdated(tag, "the server does not have it")
@@ -90,6 +94,7 @@ const explaining =
     // If the protocol cannot encode a payload, it was not sent.
     const encoded = Schema.encodeUnknownExit(protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
     if (Exit.isFailure(encoded)) return invalidPayload(tag, Cause.squash(encoded.cause))
+    // The payload is valid, so the defect means that client and server disagree about this call.
     signatures.noteMisfit()
     return misfitOf(routes.get(tag)!, defect)
   }
@@ -143,7 +148,10 @@ export const make = Effect.fnUntraced(function* (
     )
   }
 
-  /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */
+  /**
+   * Opens a stream. With `resume`, it goes on after a lost connection. If `payload` is a function, it is called each
+   * time the stream is opened.
+   */
   const listen = (tag: string, payload: unknown, headers?: Call["headers"], resume?: Resume<any, any>) =>
     connection.listen(
       { tag, headers, onRefusal, explain: (defect) => errorOf(tag, present(payload), defect) },
@@ -154,7 +162,8 @@ export const make = Effect.fnUntraced(function* (
 
   const identityTag = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
   const probe = Effect.suspend(() => {
-    // A call would cut the backoff of a page short (`Backoff.ts`).
+    // The log of outages uses this probe to find out whether the server is back. Without a connection, don't send it: a
+    // waiting call makes a page reconnect sooner (`Backoff.ts`), which only real calls should do.
     if (!connection.isConnected() && connection.interruption() === undefined)
       return Effect.fail(unavailable("The client has no connection"))
     return identityTag === undefined ? Effect.void : ask(identityTag, {})
@@ -170,7 +179,7 @@ export const make = Effect.fnUntraced(function* (
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)
 
-/** The handle comes from another record than the connection. */
+/** The error for a handle that was made from another record than the client's Layer. */
 const notInLayer = (tag: string): StoreError =>
   invalidInput(
     `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`

@@ -47,17 +47,17 @@ export interface Options {
   readonly timeout?: Duration.Input | undefined
   readonly maxTimeoutMillis?: number | undefined
   readonly failoverMillis?: number | undefined
-  /** Those of each call that has none of its own. */
+  /** The headers of each call that has none of its own. */
   readonly headers?: Headers | undefined
   /** Returns what the client has seen of the store that a call is for (`protocol/store/storeIdentity.ts`). */
   readonly identityOf?: ((tag: string) => string | undefined) | undefined
-  /** Returns the signature that a call must take along now (`protocol/calls/signatures.ts`). */
+  /** Returns the description of the call's Schemas, if the server still has to check it (`Signatures.ts`). */
   readonly signatureOf?: ((tag: string) => string | undefined) | undefined
 }
 
 export interface Call extends Retry.Retried {
   readonly headers?: Headers | undefined
-  /** Returns the error for a defect, if the caller knows its reason. Otherwise the two sides misunderstand each other. */
+  /** Turns a defect into an error, if the caller knows its reason. Any other defect is reported as a protocol error. */
   readonly explain?: ((defect: unknown) => StoreError | undefined) | undefined
   /** Called with the error or the defect that a server has answered with. */
   readonly onRefusal?: ((error: unknown) => void) | undefined
@@ -67,7 +67,10 @@ export interface Call extends Retry.Retried {
   readonly pipeline?: string | undefined
   /** A shorter time limit than that of the connection, in milliseconds. */
   readonly maxMillis?: number | undefined
-  /** For a write. If its caller is interrupted, the call goes on while this runs. It may wait for `outcome`. */
+  /**
+   * Set for writes. If the caller is interrupted, the call is not interrupted at once. This function runs first, and
+   * may wait for the call's `outcome`.
+   */
   readonly afterInterrupt?:
     | ((outcome: Effect.Effect<Exit.Exit<unknown, unknown>>) => Effect.Effect<unknown>)
     | undefined
@@ -88,7 +91,7 @@ const Probe = Rpc.make("probe")
 
 type Protocol = RpcClient.Protocol["Service"]
 
-/** Tells the send queue what the protocol does. */
+/** Wraps a protocol so that it tells the send queue when it writes a call, and when it has failed to connect. */
 const reporting = (protocol: Protocol, sendQueue: SendQueue): Protocol => ({
   ...protocol,
   send: (clientId, request, transferables) => {
@@ -104,7 +107,10 @@ const reporting = (protocol: Protocol, sendQueue: SendQueue): Protocol => ({
     })
 })
 
-/** Tells `logs` of each retry and each silence. The client adds its log once it is open. */
+/**
+ * Reports each retry, and each time that the server is silent, to the returned set `logs`. That set is empty at first.
+ * The client adds its `OutageLog` once it is open.
+ */
 const reportsToLogs = (servers: Servers) => {
   const logs = new Set<OutageLog>()
   const onRetry = (why: string) => logs.forEach((log) => log.attemptFailed(`The last attempt has failed: ${why}`))
@@ -134,7 +140,7 @@ const starting =
 const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
   const { maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
   const [servers, clock, given] = [yield* Servers, yield* Clock.Clock, yield* RpcClient.Protocol]
-  /** A failover takes as long as the slower side needs. */
+  /** The larger of the client's and the server's `failoverMillis`, or `undefined` if neither has one. */
   const failoverMillis = () => Math.max(options.failoverMillis ?? 0, servers.failoverMillis() ?? 0) || undefined
   const setMillis = options.timeout === undefined ? undefined : Duration.toMillis(options.timeout)
   const timeoutMillis = () => Math.min(setMillis ?? timeoutsOf(failoverMillis()).callMillis, maxTimeoutMillis)
@@ -172,7 +178,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   )
   const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
 
-  /** No retry helps a caller whose client is closed. */
+  /** Replaces a retryable error by `Closed` once the client is closed, because no retry could succeed then. */
   const orClosed = <E>(error: E): E | StoreError =>
     isClosed && StoreError.is(error) && error.isRetryable
       ? closed(
@@ -206,14 +212,15 @@ export const connect = <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options:
 export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof connect<R>>>
 
 /**
- * `RpcClient` installs its interruption handler one step before it forks the fiber that this handler interrupts. A caller
- * that yields in between and is interrupted there dies without running any finalizer. So a copy starts without a yield.
+ * Runs a copy without letting the scheduler pause its fiber. `RpcClient` installs its interruption handler one step
+ * before it forks the fiber that this handler interrupts. If the caller were paused between these two steps and then
+ * interrupted, it would die without running any finalizer.
  */
 const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> => Effect.updateContext(copy, unyielding)
 
 /**
- * Caches the changed context. A fiber looks up all its settings again in each new context, which would cost a tenth of
- * a call.
+ * Adds `PreventSchedulerYield` to a context, and caches the result. A fiber looks up all its settings again whenever it
+ * gets a new context object, which would add a tenth to the cost of a call.
  */
 const unyielding = memoize((context: Context.Context<never>) =>
   Context.add(context, Scheduler.PreventSchedulerYield, true)
@@ -234,7 +241,7 @@ const withoutDefect = (
   return Cause.fail(unknown?.(misunderstanding(tag, defect), defect) ?? protocolError(tag, defect))
 }
 
-/** A call may wait for the send window for so much of its time limit. The rest is for its response. */
+/** The share of its time limit that a call may spend waiting for the send window. The rest is left for its response. */
 const maxQueuedShare = 0.75
 
 const behindBurst = (tag: string, max: number): StoreError =>
@@ -259,7 +266,8 @@ const asking = (opened: Opened) => {
   ) => {
     const { maxMillis = Number.POSITIVE_INFINITY, isMutation, tag } = call
     const millis = (waits.has(tag) || isMutation ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
-    // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
+    // A call that has waited behind many others could be sent just before its time is over, and would then end with an
+    // unknown outcome. So after `latestMillis`, its first copy is not sent at all.
     let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
     const copy = Effect.flatMap(sendQueue.admission(queued), (): Effect.Effect<A, E | StoreError> =>
       queued.bytes > 0 && steadyMillis(clock) > latestMillis
@@ -268,6 +276,7 @@ const asking = (opened: Opened) => {
     )
     const endCopy = () => {
       latestMillis = Number.POSITIVE_INFINITY
+      // A call is waiting for a connection, so don't let a page stay in a long backoff (`Backoff.ts`).
       if (!waits.has(tag)) hurry()
       return sendQueue.hold(queued)
     }
@@ -308,7 +317,8 @@ const asking = (opened: Opened) => {
       }
       if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued))
         return run(retried(call, send, queued))
-      // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
+      // The fast path. Most calls are answered at the first try, and need no timer of their own, because one fiber
+      // watches the time limits of all first copies (`callTimeouts.ts`).
       const sentMillis = steadyMillis(clock)
       const asked = Effect.catchCause(withoutYields(start(call, queued, send)), (cause) =>
         Retry.isFinal(cause)
@@ -333,6 +343,8 @@ const listening =
       Effect.suspend(() => {
         const queued = sendQueue.add()
         const started = Effect.map(sendQueue.admission(queued), () => start(call, queued, (sent) => send(next, sent)))
+        // A stream uses the send queue only to wait for a connection. It is in no pipeline, so the outcome has no
+        // effect.
         return Effect.onExitPrimitive(started, () => void sendQueue.remove(queued, "failed"))
       }).pipe(Stream.unwrap)
     const stream =
@@ -352,7 +364,10 @@ const counted = (open: { count: number }) =>
     () => Effect.sync(() => open.count--)
   )
 
-/** An interrupted call may still take effect, too. */
+/**
+ * Says how a call has ended, for the send queue. An interrupted call counts as "unknown", because it may still take
+ * effect.
+ */
 const outcomeOf = (exit: Exit.Exit<unknown, unknown>) => {
   if (Exit.isSuccess(exit)) return "succeeded"
   return Retry.isAnswer(exit.cause) ? "failed" : "unknown"

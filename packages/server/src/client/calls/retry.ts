@@ -1,10 +1,10 @@
 /**
  * Retries a call until a server answers it or its time is over, and chooses the error with which it ends.
  *
- * A copy of a call can fail in two ways. The server may *answer* with an error, which is final or a refusal for now. Or
- * the copy is *lost*: no response arrives, and the copy may have taken effect. After a lost copy of a write, no later
- * refusal proves that nothing was changed. So such a call ends with `CommitUnknown` unless a server reports its
- * outcome.
+ * A copy of a call can fail in two ways. The server may *answer* with an error. That is either final, or a *refusal for
+ * now*, such as `Overloaded`. Or the copy is *lost*: no response arrives, and the copy may have taken effect. After a
+ * lost copy of a write, no later refusal proves that nothing was changed. So such a call ends with `CommitUnknown`
+ * unless a server reports its outcome.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -31,13 +31,13 @@ export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown>
   Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
 
 /**
- * Whether the server has reported the result of the call. If it doesn't know the outcome of a commit, the client asks
- * again.
+ * Whether a copy has failed with an answer of the server, instead of being lost. `CommitUnknown` from the server counts
+ * as a loss, so the client asks again.
  */
 export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
   cause.reasons.every((reason) => reason._tag === "Die" || (reason._tag === "Fail" && !isLoss(reason.error)))
 
-/** All other errors are those that an operation declares. */
+/** Whether an error means that the outcome of a copy is unknown. Any other error is one that the operation declares. */
 const isLoss = (error: unknown): boolean =>
   Schema.is(RpcClientError)(error) || (StoreError.is(error) && error.reason._tag === "CommitUnknown")
 
@@ -78,14 +78,17 @@ export const notAnswered = (tag: string, loss: string): StoreError =>
 export interface Retried {
   readonly tag: string
   /**
-   * Makes the error of a call that writes, if a copy may have taken effect. Without this, it is `Unavailable`. `defect`:
-   * one side could not read the message of the other.
+   * Set for a write. Makes its error if a copy may have taken effect. Other calls fail with `Unavailable`. `loss` says
+   * in words what has happened. `defect` is set if one side could not read the message of the other.
    */
   readonly unknown?: ((loss: string, defect?: unknown) => StoreError) | undefined
   /** Called when a copy is lost that may have taken effect. */
   readonly onLoss?: (() => void) | undefined
+  /**
+   * Gives each copy the call's id and start time, by which a server refuses a copy that is too old (`datedCalls.ts`).
+   */
   readonly dated?: Dated | undefined
-  /** A mutation has no time limit, and is retried after each refusal that can pass (`protocol/live/mutations.ts`). */
+  /** A mutation has no time limit, and is retried after each transient error (`protocol/live/mutations.ts`). */
   readonly isMutation?: boolean | undefined
   /** When this ends, the call ends as if its time were over. */
   readonly cutOff?: Effect.Effect<void> | undefined
@@ -98,7 +101,10 @@ interface Retries<E> extends Retried {
   /** The time that is left. */
   readonly millis: number
   readonly waits: boolean
-  /** If the server can't reach its store, the call is retried on another one (`Servers`). */
+  /**
+   * Leaves the present server, so that the next copy goes to another. Used if a server can't reach its store
+   * (`Servers`).
+   */
   readonly leave: Effect.Effect<void> | undefined
   /** Turns the defect of a copy into an error. */
   readonly explained: (cause: Cause.Cause<StoreError>) => Cause.Cause<StoreError>
@@ -108,7 +114,10 @@ interface Retries<E> extends Retried {
   readonly endCopy: () => boolean
 }
 
-/** A refusal of the last copy must not hide that a lost one may have taken effect. */
+/**
+ * Returns the error with which a call ends after a refusal. If an earlier copy of a write was lost, and the refusal
+ * says something only about the last copy, the error is that the outcome is unknown.
+ */
 const errorAfter = (
   refusal: StoreError | ClockSkew | OutOfOrder,
   isLost: boolean,
@@ -129,21 +138,27 @@ const errorAfter = (
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
   const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown } = retries
   let isLost = false
+  // Why the last copy has failed, in words.
   let lastLostCommits: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
   const refused = (error: StoreError) => errorAfter(error, isLost, retries)
-  /** Returns the end of the call, or fails if it needs another copy. */
+  /**
+   * Decides what follows a failed copy. Succeeds with the effect that ends the call, or fails (`again`) to ask for
+   * another copy after a backoff.
+   */
   const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
     const wasSent = endCopy()
     if (isAnswer(cause)) {
       refusal = refusalForNow(cause)
-      // The call has learned the server's time, and is sent again without a backoff. A `TestClock` also causes this
-      // refusal, and would never end a backoff.
+      // The server has refused the copy because the client's clock is wrong, and `dated` has now corrected that. Send
+      // the next copy without a backoff. A `TestClock` also causes this refusal, and under it a backoff would never
+      // end.
       if (dated?.corrects(Cause.squash(cause))) return next
-      // A server without this call can't look up what a lost copy has done.
+      // This server does not have the operation at all, so it can't tell whether the lost copy has taken effect.
       if (isLost && !retries.waits && unknown !== undefined && isUnknownCall(defectOf(cause)?.defect))
         return Effect.succeed(Effect.fail(unknown("the next server has no such call")))
+      // The copy has arrived before the call that precedes it in its pipeline.
       if (isTooEarly(Cause.squash(cause))) return again
       const leaving = hasLostStore(refusal) ? leave : undefined
       // A mutation is retried only after a transient error. It has no time limit, so retrying a lasting fault would
@@ -194,7 +209,10 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
 
 const again = Effect.fail<void>(undefined)
 
-/** Retries a call that has failed once. Most calls never fail, and need not pay for starting a schedule. */
+/**
+ * Retries a call whose first copy has failed. The first try is a faked failure, so that the schedule begins with a
+ * backoff. This way, the many calls that never fail don't pay for starting a schedule.
+ */
 const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<unknown>) => {
   let tries = 0
   return Effect.retry(
@@ -204,13 +222,14 @@ const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<un
 }
 
 /**
- * The error of a server that may answer later. After a lost response, it says only that the retried call had no effect.
- * The first one may have had one.
+ * Returns the error of a copy if it is a refusal for now: one that a later copy may not get. It only says that this
+ * copy had no effect. An earlier copy that was lost may have had one.
  */
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
     if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
-    // A wait has no time limit. If it retried after `maxWaiters`, any number of waits could pile up despite that limit.
+    // A refusal by `maxWaiters` is final. Waits have no time limit, so if they retried, any number of them could pile
+    // up despite that limit.
     if (isRefusedBy(failure.error, "maxWaiters")) continue
     if (failure.error.isRetryable && !hasCode(failure.error, "Overtaken")) return failure.error
   }

@@ -52,9 +52,9 @@ export interface Entry {
   id: number
   readonly query: LiveQuery<unknown, unknown>
   subscribers: number
-  /** Whether the present stream has this query, or will have it. */
+  /** Whether the server has been told of this query, for the present stream. The message may still be on its way. */
   isTold: boolean
-  /** What the server's next patch applies to. */
+  /** The last result as JSON text. The server's next patch applies to this. */
   text: string
   shown: Shown | undefined
   /** Its result in the last frame that the page has held back. */
@@ -62,23 +62,27 @@ export interface Entry {
 }
 
 /**
- * The result of a frame that was held back may lack mutations that have ended since, and would undo them on the page. So
- * unless a later frame confirms that result, the page keeps the one before, on which it still shows their updates.
+ * Returns what a query shows once frames are no longer held back. Its result from a held-back frame may lack mutations
+ * that have ended since, and showing it would undo them on the page. So if that result is marked as not current, the
+ * page keeps the one `before`, on top of which it still shows the optimistic updates of these mutations.
  */
 const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Shown | undefined =>
   shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
     ? { ...shown, exit: before.exit }
     : shown
 
-/** A write, or any other moment with which the snapshot must catch up. */
+/**
+ * A write of this client that waits until the snapshot has its change. A stream of results that begins also uses one,
+ * to wait until the snapshot has all earlier commits.
+ */
 export class OwnCall {
   readonly number: number
-  /** Only for a mutation. */
+  /** Ends the optimistic update of a mutation. `undefined` for other calls. */
   readonly onArrival: (() => void) | undefined
   /** Opens after the listeners have heard of the snapshot with the change. */
   readonly arrived = Latch.makeUnsafe()
   isAnswered = false
-  /** The stream that will report the call without being told. */
+  /** The name of the stream for which the server knows of this call already, so that the client need not tell it. */
   knownTo: string | undefined
 
   constructor(number: number, onArrival: (() => void) | undefined) {
@@ -105,7 +109,10 @@ export class LiveFeed {
   readonly entries = new Map<string, Entry>()
   /** The name of the present stream. */
   name = ""
-  /** `opening`: the first stream has no frame yet. `broken`: a later one has none. */
+  /**
+   * `opening`: the first stream has not sent a frame yet. `broken`: the stream was lost, and the one that replaces it
+   * has not sent a frame yet.
+   */
   state: "closed" | "opening" | "open" | "broken" = "closed"
   private readonly mutations: SentMutations<OwnCall>
   private readonly tag: string
@@ -120,7 +127,10 @@ export class LiveFeed {
   private nextCall = 0
   private version = -1
   private isScheduled = false
-  /** The name of the stream for which a change is in flight. Two of them could overtake each other. */
+  /**
+   * The name of the stream for which a `change` call is in flight. Only one may be, because two could overtake each
+   * other.
+   */
   private changing: string | undefined
 
   constructor(store: string, owner: Owner) {
@@ -129,12 +139,19 @@ export class LiveFeed {
     this.mutations = new SentMutations(store, this, owner.fork)
   }
 
-  /** Whether the feed has queries of the application. The query for the progress of mutations alone needs no stream. */
+  /**
+   * Whether the feed has queries of the application. The internal query of `SentMutations` does not count, because it
+   * is of no use without others.
+   */
   get hasQueries(): boolean {
     return this.entries.size > (this.entries.has(this.mutations.key) ? 1 : 0)
   }
 
-  /** Adds what the next snapshot shows. A result is never current unless the page knows which mutations it includes. */
+  /**
+   * Adds this feed's results to `results`, for the next snapshot. `earlier` are the results of the last snapshot, which
+   * stay while a frame is held back. A result is marked as not current unless the page knows which mutations it
+   * includes.
+   */
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
     const { isKnown } = this.mutations
     for (const [key, entry] of this.entries) {
@@ -147,7 +164,8 @@ export class LiveFeed {
   subscribe(query: LiveQuery<unknown, unknown>): () => void {
     const known = this.entries.get(query.key)
     const entry = known ?? { id: this.nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
-    // The server does not look at a query again that it has refused. A new subscriber may have the right by now.
+    // The server does not run a query again once it has refused it, but the user may have the right by now. So a new
+    // subscriber of a failed query asks for it anew, under a new id.
     if (entry.shown !== undefined && Exit.isFailure(entry.shown.exit)) {
       this.drop(entry)
       entry.id = this.nextId++
@@ -172,7 +190,7 @@ export class LiveFeed {
     return call
   }
 
-  /** Called for each copy of a mutation. A frame may have included it already. */
+  /** Called each time that a copy of a mutation is sent. Does nothing if the mutation has arrived already. */
   sent(call: OwnCall, mutation: SentMutation): void {
     if (this.calls.has(call.number)) this.mutations.add(call, mutation)
   }
@@ -182,12 +200,12 @@ export class LiveFeed {
     if (call.knownTo !== this.name || this.state !== "open") this.schedule()
   }
 
-  /** The caller waits no longer. */
+  /** Forgets a call whose caller no longer waits for it. */
   end(call: OwnCall): void {
     if (this.forget(call)) this.publish([call])
   }
 
-  /** Returns whether the call has held back a frame. */
+  /** Removes a call. Returns whether a frame was held back because of it. */
   private forget(call: OwnCall): boolean {
     this.calls.delete(call.number)
     return this.mutations.remove(call)
@@ -200,7 +218,10 @@ export class LiveFeed {
     this.owner.publish(isHeld ? [] : all)
   }
 
-  /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
+  /**
+   * Called when no frame has reported a call in time. The results may lack its change, so this marks them all as not
+   * current, and opens a new stream.
+   */
   giveUp(call: OwnCall): void {
     for (const entry of this.entries.values()) entry.shown &&= { ...entry.shown, isCurrent: false }
     this.forget(call)
@@ -227,7 +248,9 @@ export class LiveFeed {
     this.entries.clear()
   }
 
-  /** Sends all changes of one tick together. */
+  /**
+   * Schedules `flush` in a microtask, so that all subscriptions and answers until then go to the server in one call.
+   */
   private schedule(): void {
     if (this.isScheduled) return
     this.isScheduled = true
@@ -264,7 +287,10 @@ export class LiveFeed {
     return calls
   }
 
-  /** Returns what the present stream does not know yet. */
+  /**
+   * Returns the queries and the answered calls that the server does not know for the present stream, and marks them as
+   * told.
+   */
   private news(): Omit<Change, "removed"> {
     const { name } = this
     const entries = [...this.entries.values()].filter(({ isTold }) => !isTold)
@@ -302,7 +328,7 @@ export class LiveFeed {
     )
   }
 
-  /** Called for each attempt to open the stream. */
+  /** Gives the stream a new name, and returns the payload that opens it. Called for each attempt to open it. */
   private readonly opening = (): Opening => {
     const wasOpen = this.state === "open"
     if (this.name !== "") this.state = "broken"
@@ -356,7 +382,10 @@ export class LiveFeed {
     this.publish(calls)
   }
 
-  /** Returns whether the stream is to open again. During an outage, only queries without a result fail. */
+  /**
+   * Handles an error of the stream, and returns whether to open it again. After a retryable error, the queries that
+   * have a result keep it, and only the others fail.
+   */
   private fail(error: StoreError, isRetryable = error.isRetryable): boolean {
     this.state = isRetryable ? "broken" : "closed"
     if (!isRetryable) {

@@ -22,7 +22,9 @@ import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
 import type { SentMutation } from "./SentMutations.ts"
 import { closedError, overloaded } from "@weft/domain/internal/errors"
 
-/** Ends the optimistic update of the present mutation. Idempotent. */
+/**
+ * Set in the fiber of a mutation. The function ends the mutation's optimistic update, and may be called more than once.
+ */
 const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnArrival", {
   defaultValue: () => undefined
 })
@@ -38,13 +40,16 @@ const tooManyMutations = (max: number): StoreError =>
 const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["connection"]): Snapshot => {
   const exitOf = <A, E>({ key, "~request": { refusal } }: LiveQuery<A, E>, mayBeOld: boolean) => {
     const shown = results.get(key)
-    // The query with this key has decoded the result.
+    // The cast is safe, because a query with the same key has decoded this result.
     return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
   }
   return { connection, get: (query) => exitOf(query, false), latest: (query) => exitOf(query, true) }
 }
 
-/** Whether the data has made the server refuse a write. After any other error, there may be no server to wait for. */
+/**
+ * Whether a write was refused because of the data in the store: by an error of the application, or by `NotUnique`. Only
+ * then does its caller wait for the snapshot. After any other error, the server may be gone.
+ */
 const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
@@ -55,7 +60,7 @@ export class LiveQueries implements LiveClient {
   private readonly feeds = new Map<string, LiveFeed>()
   private readonly listeners = new Set<(snapshot: Snapshot) => void>()
   private latestSnapshot: Snapshot
-  /** Those of `latestSnapshot`. */
+  /** The results in `latestSnapshot`, by the key of their query. */
   private results = new Map<string, Shown>()
   private readonly maxPendingMutations: number
   private pendingMutations = 0
@@ -91,6 +96,7 @@ export class LiveQueries implements LiveClient {
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
+    // The wrapper lets the same function be registered twice, and be removed once for each.
     const own = (snapshot: Snapshot) => listener(snapshot)
     this.listeners.add(own)
     return () => void this.listeners.delete(own)
@@ -124,7 +130,8 @@ export class LiveQueries implements LiveClient {
     const changed = Latch.makeUnsafe()
     let last: unknown
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
-      // A stream can't say that its last result is old, so it fails. The query has decoded that failure.
+      // A query that no longer fits the server (`misfit`) keeps its old result in the snapshot, marked as not current.
+      // A stream has no such mark, so it fails instead. The cast is safe, because this query has decoded the failure.
       const misfit = this.feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
       const exit = misfit ?? this.latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
@@ -135,7 +142,8 @@ export class LiveQueries implements LiveClient {
       Effect.sync(() => [this.subscribe(query), this.onSnapshot(() => changed.openUnsafe())]),
       (ends) => Effect.sync(() => ends.forEach((end) => end()))
     )
-    // The snapshot may have the query already. The first result must still have all commits from before the stream began.
+    // If the query had a subscriber before, the snapshot has a result already, which may be old. The first element must
+    // include all commits from before the stream began. So wait for the next frame, as a write does.
     const caughtUp = Effect.suspend(() => {
       const feed = this.feedOf(store)
       return this.untilArrived(feed, feed.begin())
@@ -146,7 +154,11 @@ export class LiveQueries implements LiveClient {
     return Stream.scoped(Stream.fromPull(pull))
   }
 
-  /** Sends a write with some more headers. Then waits until the snapshot has its change, or the reason for its refusal. */
+  /**
+   * Sends a write through `send`, with a header that names the stream of live queries. Then waits until the snapshot
+   * has the write's change. If the data has made the server refuse the write, it waits until the snapshot shows that
+   * data.
+   */
   write<A, E>(
     store: string | undefined,
     fiber: Fiber.Fiber<unknown, unknown>,
@@ -156,7 +168,7 @@ export class LiveQueries implements LiveClient {
     const feed = this.feedOf(store)
     const onArrival = fiber.getRef(OnArrival)
     let call: OwnCall | undefined
-    // A query may be added while the call is in flight.
+    // `hasQueries` is checked again after the response, because a query may be added while the call is in flight.
     const untilShown = () => (!feed.hasQueries ? Effect.void : this.untilArrived(feed, call ?? feed.begin()))
     if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
     const sent = Effect.suspend(() => {
@@ -179,7 +191,10 @@ export class LiveQueries implements LiveClient {
     return Effect.onExitPrimitive(shown, () => void (call && feed.end(call)))
   }
 
-  /** Returns `false` if the time of a call has passed first. A mutation has no such time. */
+  /**
+   * Waits until the snapshot has the change of a call. Returns `false` if the client's `timeout` has passed first. A
+   * mutation waits without a time limit.
+   */
   private untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
     if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
     feed.answered(call)
@@ -207,11 +222,13 @@ export class LiveQueries implements LiveClient {
     const isConnected = this.servers.isConnected()
     for (const feed of this.feeds.values()) {
       if (!isConnected && feed.state === "open") feed.state = "broken"
-      // The user has logged in again, perhaps in another tab. Or this server may be of another release.
+      // Failed queries may work on this connection: the user may have logged in again, perhaps in another tab, or this
+      // server may run another release.
       if (isConnected && (StoreError.is(this.interruption) || this.isOutdated())) feed.reopen()
     }
     if (!isConnected || StoreError.is(this.interruption)) this.interruption = this.servers.interruption()
-    // A stream would learn of the refusal only at its next attempt, and never if the network fails before that.
+    // If a server has refused the connection, fail the queries now. Their stream would learn of the refusal only at its
+    // next attempt to open, and never if the network fails before that.
     const denial = this.interruption
     if (StoreError.is(denial)) for (const feed of this.feeds.values()) feed.deny(denial)
     this.showConnection()
@@ -231,7 +248,8 @@ export class LiveQueries implements LiveClient {
     const isUp = this.servers.isConnected() && ![...this.feeds.values()].some(({ state }) => state === "broken")
     if (isUp) this.interruption = undefined
     if (this.servers.hasLostStore()) return "unavailable"
-    // The renewal of a login takes a round trip, and is no reason to warn the user.
+    // "moving" means that the client is changing to another connection that is ready, for example to renew its login.
+    // That is brief, and no reason to warn the user.
     if (isUp || this.interruption === "moving") return this.isOutdated() ? "outdated" : "connected"
     if (StoreError.is(this.interruption)) return "denied"
     return this.latestSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
@@ -244,7 +262,8 @@ export class LiveQueries implements LiveClient {
     const snapshot = (this.latestSnapshot = snapshotOf(results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
-    // A listener may end an optimistic call. All listeners have then heard of a newer snapshot.
+    // A listener may cause another `publish`, which tells all listeners of a newer snapshot. The remaining ones must
+    // not get this older snapshot after that.
     for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.tell(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }

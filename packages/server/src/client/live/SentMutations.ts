@@ -31,13 +31,13 @@ const decode = (text: string) =>
   text.startsWith(valueMark) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
 
 export class SentMutations<Call> {
-  /** The key of the query. */
+  /** The key of the live query that follows the `Progress`. */
   readonly key: string
   private readonly store: string
   private readonly feed: Feed
   private readonly fork: Fork
   private readonly sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
-  /** Those of which the last frame does not say whether it has their changes. */
+  /** The mutations for which the page can't tell whether the last frame includes their changes. */
   private readonly uncertain = new Set<Call>()
   private isRefused = false
 
@@ -56,7 +56,9 @@ export class SentMutations<Call> {
     return this.uncertain.size === 0 ? "yes" : this.isRefused ? "no" : "soon"
   }
 
-  /** Called for each copy. */
+  /**
+   * Begins to track a mutation, and subscribes to the `Progress`. Called for each copy, but only the first one counts.
+   */
   add(call: Call, mutation: SentMutation): void {
     if (this.sent.has(call)) return
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
@@ -75,7 +77,9 @@ export class SentMutations<Call> {
     return this.uncertain.delete(call)
   }
 
-  /** Called after each frame, with its result of the query. Returns the mutations that it includes. */
+  /**
+   * Called after each frame, with its result of the `Progress` query. Returns the mutations that the frame includes.
+   */
   compare(shown: Shown | undefined): ReadonlyArray<Call> {
     if (this.sent.size === 0) return []
     // A query that is asked for again keeps its earlier failure until it has loaded.
@@ -86,6 +90,7 @@ export class SentMutations<Call> {
     }
     this.uncertain.clear()
     const progress = shown.exit.value as Progress // see `add`
+    // `last` is 0 if the store has no record. Then either no mutation has reached it yet, or the record has expired.
     const hasEnded = ({ isExpired, number }: SentMutation) =>
       progress.last === 0 ? isExpired() : includes(progress, number)
     return [...this.sent].flatMap(([call, mutation]) => (hasEnded(mutation) ? call : []))

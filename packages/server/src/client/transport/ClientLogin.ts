@@ -25,7 +25,10 @@ export interface LoginOptions {
 
 export class ClientLogin {
   #bearer: string | undefined
-  /** What the server has said to the first connection. A retried call must not run for another user. */
+  /**
+   * The login that the server has reported for the first connection. All later connections must have the same user, so
+   * that a retried call can't run for another one.
+   */
   #first: ServerState["login"]
   #maxRequestBytes = Number.POSITIVE_INFINITY
   /** Gets the credentials for the next connections. */
@@ -50,7 +53,8 @@ export class ClientLogin {
       if (login === undefined) return Effect.void
       this.#first ??= login
       this.#maxRequestBytes = login.maxRequestBytes
-      // The first attempts to several servers overlap, so none of them could name a user for the server to check.
+      // Usually the server checks that the user is the same. But the first attempts to several servers overlap, so none
+      // of them knows a user to send. So the client checks it, too.
       return login.user === this.#first.user
         ? Effect.void
         : Effect.fail(new Unavailable({ message: "the user has changed" }))
@@ -83,13 +87,18 @@ const within = <A>(max: number, line: A): A => {
   )
 }
 
-/** The first attempt to renew is at most this long before the expiry. Each later one has half of the time left. */
+/**
+ * The first attempt to renew a login is made at most this long before it expires. Each further attempt is made when
+ * half of the remaining time has passed.
+ */
 const maxLeadMillis = 60_000
 
 /** With less time left, the client waits for the server to close the connection, and then connects again. */
 const minLeadMillis = 250
 
-/** Until so little time is left, the client waits for streams that would fail with their connection. */
+/**
+ * Some streams can't resume on a new connection. The renewal waits for them to end, until only this much time is left.
+ */
 const urgentMillis = 4000
 
 /**

@@ -72,9 +72,9 @@ export const logSilence = ({ host, port }: Server, millis: number): Effect.Effec
   )
 
 /**
- * Tries once to connect to a server. Only silence has a time limit, and the whole handshake has none: a slow link needs
- * several round trips, and a login may wait behind thousands of others. With `triesTwice`, a second connection races
- * the first after `failoverMillis` of silence.
+ * Tries once to connect to a server. The attempt fails if the server is silent for `connectMillis`. The handshake as a
+ * whole has no time limit, because a slow link needs long for its round trips, and a login may wait behind thousands of
+ * others. With `triesTwice`, a second connection races the first one after `failoverMillis` of silence.
  */
 const attempt = Effect.fnUntraced(function* <L extends Link>(
   server: Server,
@@ -86,6 +86,7 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
   /** The start, and each time at which the server was heard. */
   const times = [steadyMillis(clock)]
   const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
+  // Ends once the server has not been heard for `millis`.
   const silence = Effect.fnUntraced(function* (millis: number) {
     for (let seen = 0; seen < times.length;) {
       seen = times.length
@@ -105,9 +106,12 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
 })
 
 /**
- * Tries the servers in order. Each has a head start of `checkMillis`, so a silent one delays the others only that long.
- * A server whose store is late is returned only if all others have failed, or after `settleMillis`. Fails if all have
- * failed. The caller must close the connection.
+ * Tries the servers in order. It starts on the next one after `checkMillis` at the latest, so a silent server delays
+ * the others only that long.
+ *
+ * A server says in the handshake if its store is *late*, that is, slow to answer it. Such a server is chosen only if no
+ * other one is better, once all have answered or after `settleMillis`. Fails if all have failed. The caller must close
+ * the connection.
  */
 export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,

@@ -31,8 +31,8 @@ import { renewed } from "./ClientLogin.ts"
 import { type Connection, dial, type Link, logSilence, type Transport } from "./dial.ts"
 
 /**
- * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages, so it would break a
- * connection whenever one message takes long. `Failover` sends the pings, and has the backoff.
+ * Turns off the pings and the backoff of `effect/rpc`'s socket protocol, because `Failover` does both itself. Effect's
+ * time limit for pings counts only whole messages, so it would break a connection whenever one message takes long.
  */
 const protocolOptions = {
   pingInterval: Duration.infinity,
@@ -41,27 +41,35 @@ const protocolOptions = {
 }
 
 /**
- * A client with one address checks so many times less often. It could only connect to the same address again, so
- * leaving early gains little.
+ * A client with only one address checks its connection less often, by this factor. It could only connect to the same
+ * address again, so it gains little by giving up early.
  */
 const patienceWhenAlone = 2
 
-/** The same for a page. Pages are many, and their links are slow. */
+/**
+ * The same factor for a web page with one address. It is higher, because there are many pages, and their links are
+ * slow.
+ */
 const patienceOfPage = 5
 
 /**
- * A page with one address that has sent nothing pings only at this silent check: 10 seconds. With a ping after
- * each silent check, 1,000 idle pages took 30 ms of each second of their server.
+ * An idle page with one address skips its pings for so many checks, which is 10 seconds by default. With a ping after
+ * each silent check, 1,000 idle pages kept their server busy for 30 ms of each second.
  */
 const restingChecksOfPage = 8
 
-/** How often the patience with silence doubles at most. */
+/** How many times `#departures` can double the silence that the client tolerates. */
 const maxDoublings = 4
 
-/** DNS, TCP, TLS and the upgrade to a WebSocket may take so many round trips, and a client hears nothing of them. */
+/**
+ * DNS, TCP, TLS and the upgrade to a WebSocket may take so many round trips, during which the client sees no progress.
+ */
 const roundTripsToOpen = 6
 
-/** Before its first connection, a client can't tell such a slow link from an outage. So it tries with this much more time. */
+/**
+ * Before its first connection, a client does not know its round trip, and so can't tell a slow link from an outage. So
+ * after an attempt to connect has timed out, the next one gets so many times as long.
+ */
 const patienceAfterTimeout = 3
 
 class Failover<L extends Link> {
@@ -73,15 +81,19 @@ class Failover<L extends Link> {
   #better: Connection<L> | undefined
   readonly backoff: Backoff
   /**
-   * How many silent servers the client has left in quick succession. Each further one doubles its patience. Otherwise a
-   * call that blocks each server for long would make the client move on for ever, and never get its response.
+   * How many silent servers the client has left in quick succession. From the second on, each one doubles the silence
+   * that it tolerates. Otherwise a call that blocks every server for long would make the client move on for ever, and
+   * never get its response.
    */
   #departures = 0
-  /** For so many checks, nothing that the server sends counts as a keep-alive. */
+  /**
+   * Above 0 after the server has said that it is late. For so many more checks, its bytes are ignored, so it counts as
+   * silent.
+   */
   #lateChecks = 0
-  /** Attempts to connect that have met only silence, since the last connection. */
+  /** How many attempts to connect have timed out since the last connection. */
   #timedOut = 0
-  /** Whether the last attempt to connect has failed for its login. */
+  /** Whether the last attempt to connect was refused with `Unauthenticated`. */
   #needsLogin = false
   /** Set if a server has refused the client since its last connection. */
   #denial: StoreError | undefined
@@ -97,15 +109,18 @@ class Failover<L extends Link> {
     this.backoff = new Backoff(transport.page)
   }
 
-  /** The client's own setting, or else that of its server. */
+  /** The time limits that follow from the client's own `failoverMillis`, or else from that of its server. */
   get #timeouts(): Timeouts {
     const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
-    // Each second attempt after a timeout has more time. The others still notice soon that an outage has ended.
+    // After timeouts, only every second attempt gets more time. The short ones notice sooner that an outage has ended.
     const guessed = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? patienceAfterTimeout : 1)
     return { ...timeouts, connectMillis: Math.max(guessed, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
   }
 
-  /** The servers after the present one, and then that one. */
+  /**
+   * The order in which to try the servers: those after the present one in the list come first, and the present one
+   * last.
+   */
   get #order(): ReadonlyArray<Server> {
     const next = this.current === undefined ? 0 : this.#servers.indexOf(this.current.server) + 1
     return [...this.#servers.slice(next), ...this.#servers.slice(0, next)]
@@ -130,7 +145,7 @@ class Failover<L extends Link> {
     })
   }
 
-  /** Moves to a connection with a later expiry, before the server closes the present one. */
+  /** Renews the login: moves to a connection whose login expires later, before the server closes the present one. */
   #renew(present: Connection<L>): Effect.Effect<void> {
     const timeouts = this.#timeouts
     const order = [present.server, ...this.#order.slice(0, -1)]
@@ -163,9 +178,11 @@ class Failover<L extends Link> {
   ): Effect.Effect<void> {
     const timeouts = this.#timeouts
     const patience = this.#transport.page === undefined ? patienceWhenAlone : patienceOfPage
-    // A short lease leaves less time for that patience.
+    // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
+    // because the client must then notice a dead connection sooner.
     const factor = Math.max(1, (patience * leaseMillis) / timeoutsOf().leaseMillis)
-    // On a slow link, a page would take each wait for a pong for silence, and log in again.
+    // On a slow link, the answer to a ping could take several checks. A page would take that for silence, reconnect and
+    // log in again. So its checks are at least half a round trip apart.
     const minCheckMillis = this.#transport.page === undefined ? 0 : roundTripMillis / 2
     const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
@@ -173,8 +190,10 @@ class Failover<L extends Link> {
     let heardChecks = 0
     let [received, sent] = [socket.bytesRead, socket.bytesWritten]
     const maxRest = this.#transport.page !== undefined && this.#servers.length === 1 ? restingChecksOfPage : 0
+    // How many more checks an idle page skips before it pings.
     let rest = maxRest
-    // Bytes count, not messages, because a long message may take minutes. Unread bytes are the client's own delay.
+    // Progress is measured in bytes, not messages, because a long message may take minutes. Bytes that have arrived but
+    // are not read yet count too: that delay is the client's, not the server's.
     const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
     const check = Effect.sync(() => {
@@ -196,15 +215,16 @@ class Failover<L extends Link> {
       const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
       if (found._tag === "None") return
+      // Stay with the present connection if the new one is no better, or if the old server has answered meanwhile.
       if (found.value.isLate === true || (wasSilent && !isSilent())) {
         found.value.socket.destroy()
         // The only server is slow, and a new connection after each check would slow it further.
         if (this.#servers.length === 1) silentChecks = 0
         return
       }
-      // If the same address answers a new connection, and the old one had worked, the server was not blocked: only the
-      // connection was lost. That must not raise the patience, because a longer silence could cost the client its
-      // locks.
+      // `#departures` is meant to count servers that may be blocked. If the old connection had worked, and the same
+      // address answers a new one, only the connection was lost. That must not make the client tolerate longer
+      // silences, which could cost it its locks.
       const mayBeBlocked = found.value.server !== server || heardChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.
@@ -225,7 +245,10 @@ class Failover<L extends Link> {
   /** See `Servers`. */
   readonly interruption: Servers["interruption"] = () => this.#denial ?? (this.#better && "moving")
 
-  /** The server has said that its store is late. Its responses then say nothing about its health. */
+  /**
+   * Call it when the server has said that its store is late. For the next 3 checks, the server then counts as silent
+   * even if it sends responses.
+   */
   readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))
 
   close(): void {
@@ -274,7 +297,8 @@ export const layerProtocol = <L extends Link>(
         Effect.provideService(Socket.Socket, socket),
         Effect.provideService(RpcClient.ConnectionHooks, hooks)
       )
-      // A server pings only to say how its store is (`serve/net/keepAlive.ts`). No client has this id.
+      // Listens for the pings of the server, which it sends only to say how its store is doing
+      // (`serve/net/keepAlive.ts`). `run` needs the id of a client, and no real one has -1.
       yield* Effect.forkScoped(
         protocol.run(-1, (message: { readonly _tag: string; readonly hasLostStore?: boolean }) => {
           if (message.hasLostStore === undefined) return message._tag === "Ping" ? failover.noteLate : Effect.void

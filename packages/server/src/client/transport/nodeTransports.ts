@@ -28,7 +28,7 @@ export const checkCertificates = (certificates: Certificates | undefined): Effec
     try: () => {
       if (certificates === undefined) return
       const { ca, cert, key } = tlsOptions("", 0, certificates)
-      // Without an authority, Node trusts all public ones.
+      // Node would ignore a `ca` without a certificate, and trust all public authorities instead.
       if (certificates.ca?.includes("CERTIFICATE-----") === false) throw new Error("`ca` has no certificate")
       if (cert === "" || key === "" || (cert === undefined) !== (key === undefined))
         throw new Error("`cert` and `key` go together")
@@ -70,7 +70,7 @@ const connect = (
       certificates === undefined
         ? net.connect({ host, port, noDelay: true })
         : tls.connect(tlsOptions(host, port, certificates))
-    // Each call that waits for room in the socket has listeners of its own.
+    // Each call that waits for room in the socket adds its own listeners, so turn off Node's warning about too many.
     sockets.add(socket.setMaxListeners(0))
     // This listener is never removed. An error can still come after the client has left the connection, and Node ends
     // the process if nobody listens to it.
@@ -90,7 +90,8 @@ const explained = (error: NodeJS.ErrnoException): Error =>
 const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates) => ({
   host,
   port,
-  // A name is needed to choose the certificate. An IP address is checked without it.
+  // The server name lets the server choose its certificate (SNI). An IP address is not allowed there, and is checked
+  // against the certificate without it.
   ...(net.isIP(host) === 0 ? { servername: host } : {}),
   ...(ca === undefined ? {} : { ca }),
   ...(cert === undefined ? {} : { cert }),

@@ -85,7 +85,10 @@ export class WebSocketLink implements Link {
     for (const chunk of chunksOf(bytes)) this.#webSocket.send(chunk)
   }
 
-  /** Ends the link at once. A browser would wait for a silent server before it reports the end. */
+  /**
+   * Ends the link at once, without waiting for the `close` event. A browser sends that only when the server has
+   * answered.
+   */
   destroy(error = new Error("the client closed the connection")): void {
     this.#error ??= error
     this.#changed.openUnsafe()

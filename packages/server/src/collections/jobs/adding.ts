@@ -107,8 +107,8 @@ export const addingTable = <A, B>(
           p.schedules.map((each) => ({ ...each, times: fromTimes(each.times) })),
           p.last
         ),
-      // A client repeats this call to learn whether its schedules are still in force. It may run twice, and mostly only
-      // reads. So its result need not be stored.
+      // A client repeats this call to learn whether its schedules are still in force. Most of these calls only read,
+      // and running one twice does no harm. So it is `standalone`, which stores no result.
       { runs: "standalone" }
     ),
     schedules: rpc("read", { after: maybeString, ...limitField }, Schema.Array(schedule), (p) =>

@@ -1,8 +1,8 @@
 /**
  * Requests, holds and releases a lock of any kind for a client without a store.
  *
- * A server never takes a request back, because the client may return for it on another connection. So the client ends
- * each request, also one that failed or was interrupted. If it can't, its session ends.
+ * A server never cancels a request by itself, because the client may come back for it on another connection. So the
+ * client must end each request, even one that has failed or was interrupted. If it can't, it ends its session.
  *
  * A holder sends its release, and does not wait for the response. A later request that waits for the lock works
  * whenever that release takes effect. But some calls could tell that the release is still on its way, such as `status`
@@ -40,7 +40,9 @@ import { closedError } from "@weft/domain/internal/errors"
 
 export type Failure = Lock.LockError | StoreError
 
-/** A queue in a store: a lock tree, a lock with modes, or a barrier. */
+/**
+ * Something in a store at which requests wait in line: a lock tree, a lock with modes, or a barrier. It is no `DQueue`.
+ */
 export interface Queue {
   /** Key of the store's service. */
   readonly store: string
@@ -71,7 +73,10 @@ export interface Options extends Lock.RequestOptions {
   readonly deadline?: RequestDeadline | undefined
 }
 
-/** Whether a request also outlives an outage in which its session ends, or can't be opened. */
+/**
+ * Whether a request waits without any limit. Such a request also survives an outage that ends its session, or that
+ * keeps the session from opening: it asks again under a new one.
+ */
 const isPatient = ({ ifFree, timeout }: Options): boolean => !ifFree && timeout === undefined
 
 /** How many sessions a request tries, if the store says of each that it has ended. */
@@ -95,7 +100,10 @@ export const release = (queue: Queue, requester: Requester): Effect.Effect<void>
     fiber.addObserver(() => pending.delete(fiber))
   })
 
-/** Makes a call when the store has all earlier releases of this connection. No lock fences it. */
+/**
+ * Waits until all earlier releases of this connection are answered, and then makes the call. The call does not depend
+ * on the caller's locks.
+ */
 export const afterReleases = <A, E>(call: Effect.Effect<A, E, Remote>): Effect.Effect<A, E, Remote> =>
   Effect.flatMap(Remote, (remote) => {
     const pending = releasing.get(remote)
@@ -108,14 +116,14 @@ export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientS
     RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld() ? [held.name.stamp] : []
   )
 
-/** Turns the end of the session into that of the lock. */
+/** Turns `SessionLost` into the error for a lost lock. */
 export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect<A, E | SessionLost, R>) =>
   Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label, nodes) : error))
 
 /**
- * Sends a request with a time limit. The client keeps the time, because on a server each retry would begin it anew.
- * When the time is over, the client asks once more whether the lock is free. Otherwise a free lock could not be had
- * with a limit of less than a round trip.
+ * Sends a request with a time limit. The client measures that time, because a server would start it anew with each
+ * retry. When the time is over, the client asks once more whether the lock is free. Otherwise a request with a limit
+ * shorter than a round trip could never get even a free lock.
  */
 const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
   Effect.timeoutOrElse(beginWait(ask(request)), {
@@ -132,7 +140,7 @@ const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadli
 
 /**
  * Makes a request under the connection's session. If it has a result, the caller must `release` it. Call this in an
- * uninterruptible region.
+ * uninterruptible region. `sessions` counts the sessions that the request has tried, including this one.
  */
 export const request = <A>(
   queue: Queue,
@@ -164,7 +172,8 @@ export const request = <A>(
     )
     return yield* Effect.matchEffect(attempt, {
       onSuccess: (found) => {
-        // A copy of the request may still be on its way.
+        // End the request even though it got nothing. A late copy of it may still be on its way, and could take the
+        // lock.
         if (Option.isNone(found)) end(queue, requester)
         return Effect.succeed(Option.map(found, (value) => [value, requester] as const))
       },
@@ -172,7 +181,8 @@ export const request = <A>(
         if (!SessionLost.is(error)) return Effect.fail(error)
         if (remote.outages.owner.isClosed()) return Effect.fail(closedError())
         const mayAskAgain = session.isEndedByStore ? sessions < maxSessions : isPatient(options)
-        // An arrival at a barrier may have counted already.
+        // The session has ended, so ask again under a new one. Not at a barrier, where the first arrival may have
+        // counted.
         return mayAskAgain && queue.kind !== "barrier"
           ? request(queue, ask, options, session.isEndedByStore ? sessions + 1 : 1)
           : Effect.fail(lockLost(queue.label, queue.nodes))
@@ -225,7 +235,7 @@ const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
 
 /** Waits for a lock. Call this in an uninterruptible region. */
 export const acquire = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Lock.RequestOptions, restore: Restore) =>
-  // Only a request with `ifFree` has no result.
+  // `getOrThrow` is safe, because only a request with `ifFree` can end without a lock.
   Effect.map(take(queue, ask, { ...options, ifFree: false, restore }), Option.getOrThrow)
 
 /** Makes a lock. `toHold` makes what `scoped` returns. */

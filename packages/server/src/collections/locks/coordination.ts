@@ -28,14 +28,15 @@ import { type Answer, answer } from "./modeAnswers.ts"
 import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
 import { beginWait, stepsOfStream } from "../../client/patiently.ts"
 
-/** The calls of a member, and its queues. */
+/** How the tools of one member call the server. `queue` describes a tool to `RemoteHold.ts`. */
 interface Calls extends Pick<Stub<CoordinationTable>, "send"> {
   readonly queue: (kind: Queue["kind"], label: string) => Queue
 }
 
 /**
- * Makes a lock with modes. Only the client has the functions that say which modes are compatible, so it answers the
- * server's questions about them (`modeAnswers.ts`).
+ * Makes a lock with modes. Only the client has the functions that say which modes are compatible. So the server may
+ * answer a request with a question: may this mode be granted beside these holders? The client then sends the request
+ * again, with the answer added (`modeAnswers.ts`).
  */
 const modeLock = <M extends string>(
   { queue, send }: Calls,
@@ -60,12 +61,13 @@ const modeLock = <M extends string>(
               onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
             })
           )
-      // The request brings the answer for a free lock. It waits for earlier releases, because a mode may be compatible
-      // only because of a holder, and that holder must then still hold.
+      // The first request already has the answer for a lock that nobody holds. It waits for this client's earlier
+      // releases, because a mode may be compatible only while some other mode is held. It must not be granted because
+      // of a holder that has released its lock already.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
       return anyLock(own, (fields) => afterReleases(askWith([answer(functions, free)])(fields)), options)
     },
-    // The server refuses a lock that is in use with other modes.
+    // The cast from strings to `M` is safe, because the server refuses a lock that is in use with other modes.
     status: afterReleases(send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
   }
 }
@@ -189,7 +191,7 @@ export interface CoordinationKind extends KindTypes {
                     : never
 }
 
-/** Needs only the definition of the tool, and the key of the store. */
+/** Makes the member for a tool. It needs no real handle, so it also works for a client's declaration. */
 export const coordinationMember = (description: CoordinationDescription): Member => {
   const { store, tool } = description
   return {

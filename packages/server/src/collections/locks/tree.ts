@@ -42,7 +42,7 @@ import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
 const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
 type WirePaths = Schema.Struct.Type<typeof pathFields>
 
-/** `stamp` is that of the lock, `id` that of the change. */
+/** The payload of an upgrade or a downgrade. `stamp` identifies the held lock, and `id` this request to change it. */
 const changeFields = { ...pathFields, stamp: RequestStamp, id: RequestId }
 
 const Status = Schema.Struct({
@@ -67,18 +67,20 @@ const treeTable = (d: TreeDescription) => {
 
 type TreeTable = ReturnType<typeof treeTable>
 
-/** Whether a downgrade has changed nothing. */
+/** Whether an error of a downgrade is a refusal, which leaves the lock as it was. */
 const isRefusal = (error: unknown): boolean =>
   LockError.is(error) ||
   (StoreError.is(error) && (error.reason._tag === "InvalidInput" || error.reason._tag === "LimitExceeded"))
 
-/** Upgrades and downgrades a held lock. A change begins only when the store has all earlier ones. */
+/**
+ * Upgrades and downgrades a held lock. Each change begins only when all earlier ones have taken effect in the store.
+ */
 class Changes {
   token: number
   private readonly held: RemoteHold
   private readonly send: Stub<TreeTable>["send"]
   private readonly mutex = Semaphore.makeUnsafe(1)
-  /** What the holder relies on. */
+  /** The paths that the lock covers, as far as its holder knows. A failed upgrade reduces the lock to these again. */
   private claims: WirePaths
   /** The last downgrade. It goes on if its caller is interrupted. */
   private last: Effect.Effect<unknown> = Effect.void
@@ -124,7 +126,10 @@ class Changes {
     return asLockLost(held.queue, this.mutex.withPermit(afterLast))
   }
 
-  /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */
+  /**
+   * Downgrades the lock to `claims`, in the background. `abandoned` is the id of an upgrade that has failed or was
+   * interrupted. The same commit cancels it.
+   */
   private reduce(claims: WirePaths, abandoned?: CallId) {
     const { name, requester, session } = this.held
     const id = session.requests.next()
@@ -134,7 +139,8 @@ class Changes {
       session.requests.release(id)
       if (abandoned !== undefined) session.requests.release(abandoned)
     })
-    // If an upgrade can't be taken back, only the end of the lock or the session removes it.
+    // `settle` ends the session after any error that is not harmless. A refused downgrade is harmless. But an abandoned
+    // upgrade must go, so there only `LockError` is harmless, after which the lock itself is gone.
     const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
     this.last = Fiber.await(fiber)
     return fiber
@@ -194,7 +200,7 @@ export interface TreeKind extends KindTypes {
     : never
 }
 
-/** Needs only the name, the Schema of the paths, and the key of the store. */
+/** Makes the member for a lock tree. It needs no real handle, so it also works for a client's declaration. */
 export const treeMember = (description: TreeDescription): Member => ({
   name: description.name,
   store: description.store,
