@@ -15,7 +15,7 @@ import { isOutage } from "@weft/domain/internal/errors"
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
-/** What the handle has where its store is. */
+/** The internal methods of a real topic that the server needs. */
 interface LocalTopic<A> extends DTopic<A, any> {
   readonly subscription: (name: string, keepsEpoch?: boolean) => Subscription<A, any>
   readonly messagesFrom: (
@@ -33,7 +33,10 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   const from = { from: Schema.optional(From) }
   return {
     publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values)),
-    /** The first element tells where the stream begins. So it keeps its place across a reconnect. */
+    /**
+     * The first element has only the position at which the stream begins. So after a reconnect it can go on from there,
+     * even if no message has come yet.
+     */
     messages: feed(
       from,
       Schema.Union([Schema.TaggedStruct("Start", { start: From }), Schema.TaggedStruct("Message", { message })]),
@@ -50,13 +53,15 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     ),
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
-    // Moves on only if the message is still the next one. `hasMissed` is what the handler has got.
+    // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
+    // the handler has seen it.
     done: rpc(
       "write",
       { ...name, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
       Schema.Void,
       (p, server) => {
-        // A branch that would wait changes nothing.
+        // Takes the next message. If there is none, or it is another one, the transaction would wait. `orNone` then
+        // undoes the take instead.
         const taken = Effect.flatMap(h.subscription(p.name, p.hasMissed === false).take, ({ position }) =>
           server.check(Equal.equals({ ...position }, { ...p.position }))
         )
@@ -73,7 +78,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
 
 type TopicTable<A> = ReturnType<typeof topicTable<A>>
 
-/** Takes of a subscription join transactions, so a client has none. */
+/** A subscription on a client. It has no `take`, which is meant for transactions, and a client can't run those. */
 export type RemoteSubscription<A> = Omit<Subscription<A, Remote>, "take">
 
 export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscribe"> {

@@ -15,7 +15,7 @@ import { problemsOf } from "./problems.ts"
 /** Time in which the store must answer, in milliseconds. */
 const answerMillis = 2_000
 
-/** How long a refused commit counts, unless another one succeeds. */
+/** For how long a refused commit makes the status `degraded`, unless a later commit succeeds. */
 const refusalSeconds = 60
 
 export interface Health {
@@ -45,7 +45,7 @@ interface Node {
   readonly codeVersion: number
 }
 
-/** Gives an effect that asks the store of the context. */
+/** Returns an effect that checks the store of the context. `writeProblems` tries a write, and words what has failed. */
 export const healthOf = Effect.fnUntraced(function* (
   writeProblems: Effect.Effect<ReadonlyArray<string>>
 ): Effect.fn.Return<Effect.Effect<Health>, never, Backend> {

@@ -99,7 +99,7 @@ export const withMetrics = (backend: Backend["Service"]): ServedStore => {
   const report = (reason: Reason): Effect.Effect<void> =>
     Effect.andThen(
       Metric.update(Metric.withAttributes(errors, { reason: reason._tag }), 1),
-      // Others are mistakes of a client.
+      // Log only failures of the store. The other reasons are mistakes of a client.
       ["Unavailable", "Closed", "CommitUnknown", "Corrupt"].includes(reason._tag)
         ? warn((count) => `The store has failed ${count === 1 ? "once" : `${count} times`}. Last: ${reason.message}`)
         : Effect.void

@@ -17,8 +17,8 @@ import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 
 /**
- * A Schema of values `A` for an RPC. Its constructor input is `A`, too. With `Schema.Codec<A>`, the payload of a raw
- * client would have no type.
+ * A Schema of values `A` for an RPC. Unlike `Schema.Codec<A>`, it also declares `A` as the input of its constructor.
+ * `RpcClient` takes the type of a payload from there, so a plain `RpcClient` would otherwise have untyped payloads.
  */
 export interface Wire<A> extends Schema.Codec<A, any> {
   readonly Rebuild: Wire<A>
@@ -33,11 +33,11 @@ type Typed<A> = Schema.Constraint & { readonly Type: A }
 export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown as Wire<A> // one name for what `Schema.*` builds
 
 /**
- * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. This is a function, so
- * that a bundler can leave the codec of keys out of a page that uses no ranges.
+ * The Schema of the `prefix` of a range. A prefix is sent as an encoded key, so that a bigint stays a bigint and bytes
+ * stay bytes. This is a function, so that a bundler can leave the codec of keys out of a page that uses no ranges.
  *
- * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON, which
- * begins with a character that no encoded key does.
+ * The first parts of a tuple may have types that only their Schema can encode, such as times. Such a prefix is sent as
+ * JSON instead. It then begins with `[`, which no encoded key does.
  */
 const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
   const asJson = () => Schema.fromJsonString(Schema.toCodecJson(firstPartsOf(key.ast) ?? Schema.Never))
@@ -106,8 +106,9 @@ export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
 }
 
 /**
- * A field that may be absent or `undefined`, and is then sent as absent. `Schema.optional` has another binary form: where
- * a client of another version has `Schema.optionalKey`, each value would count as absent.
+ * A field that may be absent or `undefined`, and is sent as absent in both cases. So it has the binary form of
+ * `Schema.optionalKey`. `Schema.optional` has another one, and a peer that expects `optionalKey` would read each of its
+ * values as absent.
  */
 export const omittable = <S extends Schema.Constraint>(schema: S) =>
   Schema.optionalKey(schema).pipe(

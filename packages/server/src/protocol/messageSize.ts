@@ -21,7 +21,7 @@ export const maxFrameBytes = 128 * 1024 * 1024
 /** Most bytes of a cell or a commit beside its keys and values: lengths, versions and names. */
 const overheadBytes = 512
 
-/** At most so many bytes. A character of a key takes one or two. */
+/** An upper bound of the bytes that a key and its cells take in a message. A character of a key takes one or two. */
 export const sizeOf = (key: string, ...cells: ReadonlyArray<Cell | undefined>): number =>
   cells.reduce((sum, cell) => sum + (cell === undefined ? 0 : cell.value.size + 32), 2 * key.length + 8)
 
@@ -39,7 +39,10 @@ export const bytesOfCommit = ({ ranges, reads, writes }: CommitRequest): number 
 /** The most bytes that a sum takes in a message. */
 const sumBytes = 18
 
-/** Leaves out sums and taken cells, where they would make the replies too long for a message. The client reads them then. */
+/**
+ * Drops `sums` and `taken` from replies if these would not fit into one message. The client then reads those cells
+ * itself.
+ */
 export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {
   let bytes = 0
   return replies.map((reply) => {
@@ -89,11 +92,17 @@ const sizeOfChange = (change: Change): number =>
     ? change.changes.reduce((sum, { after, before, key }) => sum + sizeOf(key, before, after), overheadBytes)
     : overheadBytes
 
-/** A call, and one with a stream. A failure is encoded alike for all results. */
+/**
+ * Stand-ins for any call and any stream, used to encode a failure. Its encoding does not depend on the type of the
+ * result.
+ */
 const anyCall = Rpc.make("call", { error: StoreError })
 const anyStream = Rpc.make("stream", { success: Schema.Void, error: StoreError, stream: true })
 
-/** Sends the error of a call instead of a response that is too long. Throws it for a call that is too long. */
+/**
+ * Wraps a serialization so that it writes no message that is too long. A response that is too long is replaced by the
+ * error `LimitExceeded`. For a request, `encode` throws that error.
+ */
 export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSerialization["Service"] => {
   const encodeExit = Schema.encodeSync(serialization.codecFor(Rpc.exitSchema(anyCall)))
   const encodeEnd = Schema.encodeSync(serialization.codecFor(Rpc.exitSchema(anyStream)))
@@ -117,7 +126,7 @@ export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSe
         encode: (message) => {
           const content = overheadBytes + contentBytes(message)
           const encoded = content <= maxFrameBytes ? parser.encode(message) : undefined
-          // The length of JSON shows only now.
+          // `contentBytes` counts only binary content. With JSON, the length is known only after encoding.
           const bytes = typeof encoded === "string" ? encoded.length : content
           if (bytes <= maxFrameBytes) return encoded
           if (!hasProperty(message, "requestId")) throw tooLong(bytes)

@@ -47,8 +47,8 @@ import { atStore } from "./storeRefusal.ts"
 /** Options of a server of collections. */
 export interface ServerOptions extends WorkLimits, MemoryLimits {
   /**
-   * Runs each call for a caller who has not logged in, unless your transport runs it by `login.as`. Without this
-   * option, no right is checked on your transport.
+   * If set, each call runs as an end user who has not logged in, unless your transport names the user by `login.as`.
+   * Without this option, no right is checked on your transport.
    */
   readonly login?: AnyLogin | undefined
 }
@@ -56,7 +56,7 @@ export interface ServerOptions extends WorkLimits, MemoryLimits {
 /** What a call may need of the other members. */
 interface Others {
   readonly stores: Stores
-  /** By the keys of the stores. */
+  /** The handlers of locks for each store, by the key of the store's service. */
   readonly locks: ReadonlyMap<string, Locks>
   readonly named: (name: string) => ReadonlyArray<unknown>
   readonly live: LiveQueries
@@ -110,7 +110,7 @@ class MemberCall implements ServerCall {
   requireWrite(names: ReadonlyArray<string>) {
     const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
     if (needs.length === 0) return Effect.void
-    // A transaction on another store can't read the rights.
+    // The rights are in `Store`. A transaction on another store can't read them, so they are checked outside of it.
     return this.member.store?.key === Store.key ? requireRights(needs) : outsideTransactions(requireRights(needs))
   }
 
@@ -133,6 +133,7 @@ class MemberCall implements ServerCall {
 
   ifWriter(write: Effect.Effect<unknown, StoreError, any>) {
     const permit: Permit = (run) => Effect.andThen(this.requireWrite([this.member.name]), run)
+    // The call only reads, and so gives way to writers. This write must not.
     return ifPermitted(permit, Effect.provideService(write, IsYielding, false))
   }
 
@@ -213,7 +214,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     isUpkeep
   }
   const failInFunction = failForCaller(label)
-  // Whoever has the right to a collection may know its keys and its Schema.
+  // An error about the collection's keys or Schema is not redacted, because a user with the right to it may know these.
   const fail = <E>(error: E) => (isAboutCollection(error) ? Effect.fail(error) : failInFunction(error))
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) => Effect.flatMap(currentCaller, (caller) => permitted(caller, target, run))
@@ -238,7 +239,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const { headers, pipelined } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
-    // The guard passes the errors of the operation on.
+    // The cast only widens the error type: `permit` passes on all errors of the operation.
     const call = new MemberCall(member, others, id, permit as Permit, request)
     call.pipelined = pipelined
     if (pipelined?.order.isMutation && store) call.mutation = new Mutation(pipelined, store, ordered.isFunction)
@@ -249,7 +250,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const signature = headers[signatureHeader]
     if (signature !== undefined) call.fit = requireFit(member, signature)
     const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)
-    // A refusal names the member, so it needs the right even if the operation would check that itself.
+    // The error for a payload that does not fit reveals the member's name. So it is sent only after the check of the
+    // right, even for an operation that would check rights itself.
     const work = refusal === undefined && right === "own" ? run : permit(run)
     const transact = (checked: typeof work) => around(checked, call)
     const sequenced = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
@@ -293,7 +295,8 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   collections: C & Check<C>,
   options: ServerOptions = {}
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
-  // The application may have built this Layer within `login.as`. The caller of a connection overrides this one.
+  // Without `login`, use the `Caller` of the context if there is one, as when the application builds this Layer inside
+  // `login.as`. A connection that has a caller of its own overrides this default.
   const caller =
     options.login === undefined
       ? Effect.map(

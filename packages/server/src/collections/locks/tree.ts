@@ -139,8 +139,9 @@ class Changes {
       session.requests.release(id)
       if (abandoned !== undefined) session.requests.release(abandoned)
     })
-    // `settle` ends the session after any error that is not harmless. A refused downgrade is harmless. But an abandoned
-    // upgrade must go, so there only `LockError` is harmless, after which the lock itself is gone.
+    // `settle` ends the session after any error that is not harmless. A refused downgrade is harmless. But an upgrade
+    // that can't be cancelled goes away only with its lock or its session, so in that case only a `LockError` is
+    // harmless.
     const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
     this.last = Fiber.await(fiber)
     return fiber

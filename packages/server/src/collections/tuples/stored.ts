@@ -36,7 +36,7 @@ type Tuple = ReadonlyArray<unknown>
 
 const Interest = Schema.Struct({ takes: Schema.Boolean, template: Schema.Array(Schema.Json), stamp: Schema.Number })
 
-/** JSON has no bigints and no `undefined`. */
+/** Converts a template to JSON for display. Bigints and `undefined` become strings, because JSON lacks them. */
 const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
   JSON.parse(
     JSON.stringify(template, (_, field) => (typeof field === "bigint" || field === undefined ? String(field) : field))
@@ -53,12 +53,15 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
       return tuples
     })
   return {
-    /** `oldest` takes nothing if a taker waits for the oldest match. `first` and `all` pass over such tuples. */
+    /**
+     * Takes without waiting. `oldest` takes nothing if another taker already waits for the oldest match. `first` and
+     * `all` skip the tuples that other takers wait for.
+     */
     take: templates.rpc("take", { which }, Schema.Array(tuple), (template, p, server) =>
       undoable(server, h.take(template, p.which))
     ),
     lease: templates.rpc("wait", id, leased, (template, p) => h.lease(template, p.id), leasing),
-    /** Ends a take that has waited. */
+    /** Removes the leased tuple of a plain `take` that had to wait. Unlike `done`, it can be undone by `requeue`. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
@@ -87,7 +90,10 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
         afterStart(p.from, server, at, (from) => rest(fields, from), hasPositions)
       )
     )
-  /** Tuples that came while the client had no connection. They may have been taken since. */
+  /**
+   * The matching tuples that were added while the client had no connection. A waiting `read` must see them even if they
+   * have been taken since.
+   */
   const missed = (template: unknown, from: typeof Position.Type) =>
     Stream.flatMap(h.notices(template, from), ({ hasExpired, notice }) =>
       notice._tag === "Out" && hasExpired !== true ? Stream.succeed(notice.tuple) : Stream.empty
@@ -104,7 +110,8 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
             const found: Stream.Stream<any, StoreError, any> = Stream.fromEffect(h.space.read(fields))
             const any = p.from === undefined ? found : Stream.take(Stream.merge(found, missed(fields, position)), 1)
             return Stream.map(any, (tuple) => ({ position, tuple }))
-            // A later position could pass a tuple that waits in the merge.
+            // The `false` below turns off the elements that only report a later position. A client could otherwise
+            // resume behind a tuple that is still buffered in the merge, and miss it.
           },
           false
         ),
@@ -122,7 +129,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   }
 }
 
-/** Returns the space that tuples are moved to. */
+/** Checks the right to write the space that `collect` or `copyCollect` fills, and returns that space. */
 const target = (name: string, server: ServerCall) =>
   Effect.flatMap(server.requireWrite([name]), () => {
     const found = server
@@ -187,7 +194,8 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
       Effect.fnUntraced(function* (restore) {
         for (;;) {
           const { end, id, item, session } = yield* acquire(leases(p), restore)
-          // The end of the session must not interrupt this: its response tells whether the tuple has gone back.
+          // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt
+          // the call. Only its response tells whether the tuple was removed or has gone back.
           const receive = Effect.provideService(patiently(send("receive", { id })), UnderSession, session)
           const received = yield* Effect.exit(
             restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
@@ -263,7 +271,7 @@ const storedTuplesHandle = (
   }
 }
 
-/** A space that requires no store is a local one. */
+/** A space that requires no store (`R` is `never`) is a `LocalTupleSpace`, which a server can't offer. */
 export interface StoredTuplesKind extends KindTypes {
   readonly types: this["handle"] extends TupleSpace<infer T, infer Ps, infer R>
     ? [R] extends [never]
@@ -272,14 +280,15 @@ export interface StoredTuplesKind extends KindTypes {
     : never
 }
 
-/** A client has no `local`, and never runs the table. */
+/** Makes the member for a space. `local` is the real space. A client does not have it, and never runs the table. */
 export const storedTuplesMember = (
   name: string,
   { store, tuple }: Pick<SpaceForClients<any>, "store" | "tuple">,
   local?: SpaceForClients<any>
 ): Member => {
-  // Calls run in transactions, where the space would not index its tuples for a new template. A space has few indexes,
-  // and each slows its writers. So a user who may only read adds none.
+  // A space builds an index when it first sees a new form of template, but not inside a transaction, where the calls
+  // run. So `prepare` builds it beforehand. That happens only for users who may write, because a space can have only a
+  // few indexes, and each one slows its writers.
   const templates = templatesOf(name, tuple, (template, _, server) => server.ifWriter(local!.prepare(template)))
   const table = storedTuplesTable(local!, wire(byLength(tuple)), templates)
   return { name, store, table, client: (stub) => storedTuplesHandle(stub, templates) }

@@ -80,7 +80,7 @@ export const templatesOf = (
   const fieldFromData = (field: any, i: number) =>
     "encoded" in field ? decodeValue(field.encoded, i) : fromData([field])[0]
   const parse = (template: string) => JSON.parse(template).map(fieldFromData)
-  /** For the server. The space checks the template. */
+  /** Decodes a template on the server, and calls `prepare` with it. The space itself checks that it is valid. */
   const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, ClockSkew | StoreError, any> =>
     Effect.tap(Effect.try({ try: () => parse(p.template), catch: (error) => invalid(name, String(error)) }), (fields) =>
       prepare(fields, p, server)
@@ -101,7 +101,10 @@ export const templatesOf = (
       run: (p, server) => Effect.flatMap(decode(p, server), (template) => run(template, p, server)),
       ...options
     }),
-    /** Makes a method of a client from a call. The types of the method are those of the space. */
+    /**
+     * Makes a method of the client's handle: it encodes its template, and passes that to `call`. The result is untyped
+     * here, and gets its type from the interface of the space.
+     */
     method:
       <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
       (template: unknown): Effect.Effect<any, StoreError, R> => {

@@ -15,7 +15,10 @@ import { ClockSkew } from "../protocolError.ts"
 import { hasNoSession } from "./sessionHeaders.ts"
 
 export interface CallId {
-  /** A secret of the client. Secret results are encrypted with it. */
+  /**
+   * The random name of the series. It is a secret of the client, because stored results that have secrets are encrypted
+   * with it.
+   */
   readonly series: string
   /** From 1. */
   readonly sequence: number
@@ -27,8 +30,9 @@ export interface CallId {
 export const deduplicationMillis = 3_600_000
 
 /**
- * A server runs a call only if its time is within these bounds, in milliseconds. Their sum is less than
- * `deduplicationMillis`, so the outcome of the first copy outlives the last moment at which another one could run.
+ * A server runs a call only if its `atMillis` is at most `maxAgeMillis` in the past, and at most `maxLeadMillis` in the
+ * future. The sum of the two is less than `deduplicationMillis`. So the outcome of the first copy is still stored at
+ * the last moment at which another copy could run.
  */
 export const maxAgeMillis = 2_400_000
 export const maxLeadMillis = 600_000
@@ -83,9 +87,9 @@ export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
 }
 
 /**
- * Whether a server has refused only this copy of a call. An earlier copy whose response was lost may then have run, or
- * may still run, so the outcome is unknown. That is not so after a lost session or lock, which stops all copies, nor
- * for a call that `waits`, whose take is requeued.
+ * Whether a refusal proves nothing about other copies of the call. An earlier copy whose response was lost may then
+ * have run, or may still run, so the outcome is unknown. This is true of denials, with two exceptions. The loss of a
+ * session or a lock stops all copies. And what a call that `waits` has taken is requeued anyway.
  */
 export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
   !waits && isDenial(error) && !hasNoSession(error)

@@ -35,12 +35,15 @@ export type { ServerState } from "./introduction.ts"
 /** Longest line in bytes, and so all that the server reads before it knows the client. */
 const maxLineBytes = 2048
 
-/** Every line begins with it. Other programs, such as a client with TLS, are noticed at their first byte. */
+/**
+ * Every line of the handshake begins with this byte. So a peer that speaks something else, such as TLS, is noticed at
+ * once.
+ */
 const brace = "{".charCodeAt(0)
 
 /**
- * The server's side of the handshake. `identify` can ask which tokens the client knows. It gets `undefined` if the
- * client has none. If this fails, call `refuse`.
+ * The server's side of the handshake. `identify` gets a function that tests whether the client has the token with a
+ * given hash, or `undefined` if the client has sent no proof. If the handshake fails, the caller must call `refuse`.
  */
 export const greet = <A>(
   socket: Duplex,

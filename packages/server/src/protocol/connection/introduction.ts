@@ -13,7 +13,7 @@ export const Hello = Schema.fromJsonString(
 const Claims = Schema.Struct({
   /** A token for the application's login. */
   bearer: Schema.optional(Schema.String),
-  /** The end user of the client's earlier connections. Empty for nobody. */
+  /** The end user of the client's earlier connections. It is empty if these had no login. */
   user: Schema.optional(Schema.String)
 })
 /** What a client tells the login of a server. */
@@ -28,17 +28,20 @@ export const isFinalRefusal = Schema.is(Schema.Union([StoreError.Denied, StoreEr
 const ServerState = Schema.Struct({
   /** The store of the server does not answer at the moment. The client should prefer another server. */
   isLate: Schema.optional(Schema.Boolean),
-  /** It has been so late that the server refuses calls. */
+  /** The store has not answered for so long that the server refuses calls. */
   hasLostStore: Schema.optional(Schema.Boolean),
-  /** Only if it was set. */
+  /** Present only if the option was set for the server or its store. */
   failoverMillis: Schema.optional(Schema.Finite),
   /** Only for a client that has come by the login. */
   login: Schema.optionalKey(
     Schema.Struct({
-      /** Empty for nobody. */
+      /** The end user's name. It is empty if the client has not logged in. */
       user: Schema.String,
       maxRequestBytes: Schema.Finite,
-      /** The client's clock may be wrong. So it only compares `atMillis` with that of another connection. */
+      /**
+       * When the login expires. The client's clock may be wrong, so it schedules its renewal by `inMillis`. It uses
+       * `atMillis` only to tell which of two connections expires later.
+       */
       expiry: Schema.optionalKey(Schema.Struct({ atMillis: Schema.Finite, inMillis: Schema.Finite }))
     })
   )
@@ -112,7 +115,7 @@ const hmac = async (secret: Uint8Array<ArrayBuffer>, text: string) => {
 const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<string, StoreError.Reason> =>
   Effect.tryPromise({
     try: async () => {
-      // Web Crypto refuses an empty key. HMAC pads keys with zeros.
+      // Web Crypto refuses an empty key. HMAC pads keys with zeros, so one zero byte gives the same result.
       const key = await hmac(bytesOf(Redacted.value(token) || "\0"), "Client Key")
       const mask = await hmac(new Uint8Array(await crypto.subtle.digest("SHA-256", key)), challenge)
       return Hex.encode(key.map((byte, i) => byte ^ mask[i]!))

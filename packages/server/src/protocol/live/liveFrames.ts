@@ -24,7 +24,10 @@ const Wanted = Schema.Struct({
   id: Schema.Int,
   tag: Schema.String,
   payload: Schema.String,
-  /** As `signatureHeader`. It also applies to the later queries of its message that have this tag. */
+  /**
+   * Describes the client's Schemas of the query, as `signatureHeader` does for a call. It also applies to the later
+   * queries in the same message that have this tag.
+   */
   signature: Schema.optionalKey(Schema.String),
   /**
    * The `textHash` of a result from an earlier stream, salted by the name of this stream. If the result is still the
@@ -35,10 +38,10 @@ const Wanted = Schema.Struct({
 export type Wanted = typeof Wanted.Type
 
 const common = {
-  /** A secret. Each stream has a new one. */
+  /** The random name of the stream. It is a secret, and each stream has a new one. */
   name: Name,
   added: listOf(Wanted),
-  /** Calls that have their response. The next frame must have their changes. */
+  /** The numbers of calls that have got their response. The next frame must include their changes. */
   answered: Numbers
 }
 
@@ -54,7 +57,10 @@ export type Opening = typeof Opening.Type
 export const Change = Schema.Struct({ ...common, removed: Numbers })
 export type Change = typeof Change.Type
 
-/** Makes a text of an earlier one. A string is new. Two numbers are the start and the end of a part of the earlier text. */
+/**
+ * Describes how to build a new text from an earlier one. A string is inserted as it is. Two numbers in a row are the
+ * start and the end of a part of the earlier text. For example, `[0, 5, "x"]` is its first 5 characters, and then "x".
+ */
 export type Patch = ReadonlyArray<number | string>
 
 /**
@@ -66,14 +72,14 @@ export type Update = ReadonlyArray<number | string>
 export const valueMark = "v"
 export const errorMark = "e"
 
-/** A frame is short, because the frame of a small change is mostly overhead. */
+/** A frame is a tuple without field names, because these would be most of the frame for a small change. */
 export const Frame = Schema.Tuple([
   Schema.Int,
   Schema.Array(Schema.Array(Schema.Union([Schema.Int, Schema.String]))),
   Schema.Array(Schema.Int)
 ])
 
-/** `calls`: those whose changes are in this frame at the latest. */
+/** `calls` has the numbers of the client's calls whose changes are included in this frame or an earlier one. */
 export type Frame = readonly [version: number, updates: ReadonlyArray<Update>, calls: ReadonlyArray<number>]
 
 export const applyPatch = (earlier: string, patch: Patch): string => {
@@ -85,7 +91,10 @@ export const applyPatch = (earlier: string, patch: Patch): string => {
   return parts.join("")
 }
 
-/** A call that writes names the stream that is to report it, so that the client needs no second round trip. */
+/**
+ * The header in which a write names its client's stream of frames. That stream then reports when its results include
+ * the write, so the client needs no second round trip to ask for that.
+ */
 export const liveHeader = "weft-live"
 
 export interface LiveCall {

@@ -15,9 +15,9 @@ export const maxRows = 200
 // What is wrong ------------------------------------------------------------------------------------------------------
 
 export const Problem = Struct({
-  /** `paused`: its work waits because somebody wants that. */
+  /** `paused` means that its work waits because somebody has paused it. */
   kind: Literals(["failing", "overdue", "paused"]),
-  /** Functions and queries are transactions. `inbox`: jobs from SQL. */
+  /** Functions and queries of a server count as `transaction`. `inbox` is for the jobs that SQL has added. */
   subject: Literals([
     "transaction",
     "job",
@@ -36,11 +36,11 @@ export const Problem = Struct({
   /** `warning`: it may be intended, or pass by itself. */
   level: Literals(["error", "warning"]),
   collection: optional(Text),
-  /** Of the transaction, jobs, schedule, subscription, tuples or lock. A key is in the user's words. */
+  /** The name of the transaction, jobs, schedule, subscription, tuples or lock. For a key, a description for people. */
   name: optional(Text),
   /** The list in which the jobs, executions or items are, such as `dead`. */
   list: optional(Text),
-  /** The innermost cause of the latest failure. A line begins with it. */
+  /** The innermost cause of the latest failure. The printed line of the problem begins with it. */
   cause: optional(Text),
   message: Text,
   /** The process, the outer errors, or what to do. */
@@ -56,7 +56,7 @@ export const Queue = Struct({
   counts: Schema.Record(JobState, Num),
   /** The delayed jobs that have failed, and wait for their next attempt. The other delayed jobs are planned. */
   failing: Num,
-  /** For how long the oldest job has waited that could start. */
+  /** For how long the oldest job that is ready to start has waited. */
   oldestAgeMillis: Num,
   isPaused: Flag,
   heldUntilMillis: optional(Num),
@@ -72,12 +72,12 @@ export const ExecutionState = Literals(["ready", "running", "suspended", "stalle
 export type ExecutionState = typeof ExecutionState.Type
 
 export const Workflow = Struct({
-  /** Its tag. If its engine has a `name` of its own, that and a slash come first. */
+  /** The workflow's tag. If its workflow engine has a `name`, it is `NAME/TAG`. */
   name: Text,
   tag: Text,
   /** The job queue of its runs. Calls name the workflow by it. */
   queue: Queue,
-  /** At most 1,000 count as stalled, and the others as suspended. */
+  /** Only the first 1,000 stalled executions count as `stalled`. Further ones count as `suspended`. */
   counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num })
 })
 export type Workflow = typeof Workflow.Type
@@ -100,7 +100,7 @@ export const Collection = Struct({
   kind: Text,
   parts: List(Section),
   problem: optional(Text),
-  /** Whether it was not read, so that it lacks its parts. `Admin.collections` has them. */
+  /** Set if only the name and the kind were read, so that `parts` is empty. `Admin.collections` returns the parts. */
   isOnlyName: optional(Flag)
 })
 export type Collection = typeof Collection.Type
@@ -132,7 +132,7 @@ export const Job = Struct({
   id: Text,
   state: JobState,
   name: optional(Text),
-  /** A list shows only its beginning. */
+  /** In a list of jobs, a long value is cut. */
   value: Json,
   attempts: Num,
   failure: optional(Text),
@@ -148,7 +148,10 @@ export const Job = Struct({
 })
 export type Job = typeof Job.Type
 
-/** A list of a queue. The delayed jobs are in two: those that have failed, and the planned ones. */
+/**
+ * One of the lists in which a queue shows its jobs. The delayed jobs are split into `failing` (they have failed, and
+ * wait for a retry) and `planned`.
+ */
 export const JobList = Literals([
   "waiting",
   "active",
@@ -164,8 +167,8 @@ export type JobList = typeof JobList.Type
 /**
  * Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error.
  *
- * A search also selects the jobs to remove. So a condition can't be `null`, or the empty string, which every job
- * contains.
+ * A search also selects the jobs that an action removes. So a condition must not be `null` or the empty string, which
+ * would match every job.
  */
 export const JobSearch = Struct({
   name: Schema.optionalKey(Schema.NonEmptyString),
@@ -234,13 +237,13 @@ const EventKind = Literals(["step", "sleep", "signal", "child", "race", "data", 
 
 const Ending = Literals(["success", "failure", "defect", "interrupted"])
 
-/** `workflow` is the tag of a workflow with the same engine. */
+/** Names a parent or a child. `workflow` is the tag of a workflow of the same workflow engine. */
 const ExecutionRef = Struct({ workflow: Text, id: Text })
 
 export const Execution = Struct({
   id: Text,
   state: ExecutionState,
-  /** A list shows only its beginning. */
+  /** In a list of executions, a long payload is cut. */
   payload: optional(Json),
   startedMillis: optional(Num),
   /** The first 16 things that a suspended execution waits for. */
@@ -278,7 +281,7 @@ export const ExecutionDetail = Struct({
   /** Its value, or its error. */
   result: optional(Json),
   isInterrupting: Flag,
-  /** What a failure would have to undo. After the end, what was never undone. */
+  /** The compensations that a failure would run. After the execution has ended, those that never ran. */
   owed: Schema.Array(Schema.String),
   worker: optional(Text),
   parents: List(ExecutionRef),
@@ -391,7 +394,10 @@ export const Client = Struct({
   leaseMillis: optional(Num),
   /** The job queues for which it works. */
   queues: List(Text),
-  /** Requests for locks, and items in progress. Of all that a process holds, the first `maxRows` count. */
+  /**
+   * How many requests for locks it has, and how many items it is handling. Only the first `maxRows` things that a
+   * process holds are counted.
+   */
   locks: Num,
   items: Num
 })

@@ -23,8 +23,8 @@ export const Member = Schema.Struct({
   isSelf: Schema.Boolean,
   isConnected: Schema.Boolean,
   /**
-   * Last entry of its log that is known to be the same as the leader's. Known to the leader, and to each node of
-   * itself.
+   * The last entry of its log that is known to be the same as the leader's. The leader knows this for all members, any
+   * other node only for itself.
    */
   matchIndex: Schema.optionalKey(Schema.Number)
 })
@@ -83,7 +83,7 @@ const ask = <const Tag extends string, Success extends Schema.Top>(tag: Tag, suc
 const collection = Schema.String
 const queue = Schema.String
 const id = Schema.String
-/** `next` of the page before. */
+/** The `next` that the previous page has returned. */
 const cursor = Schema.optional(Schema.String)
 /** Unless this is `true`, each `Redacted` part of a value is `{ "$weft": "redacted" }`, and no search looks into it. */
 const reveal = Schema.optional(Schema.Boolean)
@@ -132,7 +132,10 @@ export class AdminRpcs extends RpcGroup.make(
    * stops a search by asking for no further step.
    */
   call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Answers.SearchStep),
-  /** A page of a part. A map is in the order of `by`, or of its keys. `search` is the beginning of a key of that order. */
+  /**
+   * A page of rows of one part of a collection, such as its dead letters. The entries of a map are sorted by `by`, or
+   * by their keys. `search` keeps those whose key or index key begins with it.
+   */
   call(
     "Admin.rows",
     {
@@ -149,7 +152,10 @@ export class AdminRpcs extends RpcGroup.make(
   /** Returns whether there was such a row. */
   call("Admin.change", { collection, part: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
   call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Answers.Entry)),
-  /** Replaces the value of a map's entry. Fails with `InvalidInput` if it does not fit, has a mask, or `version` is outdated. */
+  /**
+   * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not fit its Schema, if it has a
+   * mask in place of a secret, or if `version` is outdated.
+   */
   call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
   call("Admin.subscriptions", { collection }, Schema.Array(Answers.Subscription)),
 

@@ -193,7 +193,8 @@ const StoreCapabilities = wire<
 >(
   Schema.Struct({
     protocol: Schema.Number,
-    // Which store this is, and its version. The `limits` below hold at least up to the epoch of that version.
+    // The store's identity and its present version. The `limits` below are valid for the epoch of that version, and may
+    // change in a later one.
     store: Identified,
     nowMillis,
     name: Schema.String,
@@ -213,7 +214,10 @@ const StoreCapabilities = wire<
   })
 )
 
-/** The payload of a frequent call. `RpcClient` would validate it in `make`, and again when it encodes it. */
+/**
+ * A struct whose `make` checks nothing, for the payload of a frequent call. `RpcClient` would otherwise validate the
+ * payload twice: in `make`, and when it encodes it.
+ */
 const validatedOnce = <Fields extends Schema.Struct.Fields>(fields: Fields): Schema.Struct<Fields> =>
   Object.defineProperty(Schema.Struct(fields), "make", { value: identity })
 
@@ -224,7 +228,8 @@ export class StoreRpcs extends RpcGroup.make(
     success: StoreCapabilities,
     error: StoreError
   }),
-  // If the response would be longer than one chunk, it is only a string, by which `readInChunks` fetches it.
+  // If the response would be longer than one chunk, the server returns only a ticket, which is a string. The client
+  // passes that to `readInChunks`.
   Rpc.make("Store.read", {
     payload: validatedOnce({ request: Read, cache }),
     success: wire<OnWire<ReadResponse> | string>(Schema.Union([Schema.Struct(readResponse), Schema.String])),

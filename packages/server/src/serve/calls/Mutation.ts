@@ -1,10 +1,11 @@
 /**
- * Tries each mutation of a page once, in the order of its queue (`protocol/live/mutations.ts`). When it is next, a mutation
- * succeeds, fails or begins to wait. Each of the three commits its number.
+ * Runs the mutations of a page in the order of their pipeline (`protocol/live/mutations.ts`), each one once. When its
+ * turn comes, a mutation is *tried*: it succeeds, fails or begins to wait for data. In all three cases, its number is
+ * committed to the store.
  *
- * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will
- * come again, and only the store can decide which one is next. It has an *entry* for each pipeline, with the number of
- * the last mutation that was tried, and the numbers of those that wait (`pipelineEntries.ts`).
+ * A page retries a mutation after each temporary refusal, on any server. So no server knows whether an earlier mutation
+ * will come again, and only the store can decide which one is next. The store has an *entry* for each pipeline, with
+ * the number of the last mutation that was tried, and the numbers of those that wait (`pipelineEntries.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -22,7 +23,9 @@ import { isTooEarly, OutOfOrder } from "../../protocol/protocolError.ts"
 import type { AnyEffect, PipelinedCall } from "./PipelinedCall.ts"
 import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
 
-/** The number and the outcome of a mutation outlive the last moment at which a copy could run. */
+/**
+ * How long the store keeps the number and the outcome of a mutation. That is longer than any copy of it can still run.
+ */
 export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
 
 /**
@@ -42,7 +45,10 @@ export class Mutation {
     this.mayWait = mayWait
   }
 
-  /** Runs the transactions of the mutation. Unless they find a stored outcome, they must use `inOrder`. */
+  /**
+   * Runs `transactions`, which make and store the outcome of the mutation. Unless they find an outcome that is stored
+   * already, they must wrap their work in `inOrder`.
+   */
   run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
     const beginWait = () => {
       const marked = Effect.flatMap(this.entry, (entry) =>
@@ -54,7 +60,10 @@ export class Mutation {
     return this.call.afterEarlierWrite(tried, isTooEarly)
   }
 
-  /** Runs the step that makes and stores the outcome. `isDenied`: the user lacks the right, and must not fill the store. */
+  /**
+   * Runs the step that makes and stores the outcome, if it is this mutation's turn, and records its number. `isDenied`
+   * says that the user lacks the right. Such a user gets no new entry, so that it can't fill the store.
+   */
   inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
     return Effect.flatMap(this.entry, (entry) => {
       const refusal = this.refusal(entry)
@@ -78,7 +87,10 @@ export class Mutation {
     return isPast || progress.last < previous ? new OutOfOrder({ isPast }) : undefined
   }
 
-  /** Returns the other mutations that wait. Without a `previous`, the page has given up all earlier ones. */
+  /**
+   * Returns the numbers of the other mutations that wait. If this one names no `previous`, the page has given up all
+   * earlier ones, so these are left out.
+   */
   private others({ waiting }: Progress): ReadonlyArray<number> {
     const { number, previous } = this.call.order
     return waiting.filter((other) => (previous === 0 ? other > number : other !== number))

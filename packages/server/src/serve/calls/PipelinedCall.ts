@@ -1,10 +1,10 @@
 /**
  * Commits the calls of a pipeline (`protocol/calls/callOrder.ts`) in their order.
  *
- * One call after the other would cost a round trip to the store for each. So all run at once, and each checks the entry
- * of its pipeline at the end of its transaction. The *entry* is a cell with the number of the last call that has
- * committed (`pipelineEntries.ts`). A transaction sees the commits of its process before the store has acknowledged
- * them, so the calls still share a batch.
+ * Running one call after the other would cost a round trip to the store for each. So all run at once, and each *checks*
+ * the entry of its pipeline at the end of its transaction. The *entry* is a cell with the number of the last call that
+ * has committed (`pipelineEntries.ts`). The check makes sure that the previous call has written it. A transaction sees
+ * the commits of its own process before the store has acknowledged them, so the calls still share a batch.
  *
  * | state | meaning | at its check, the call | later calls |
  * | --- | --- | --- | --- |
@@ -13,8 +13,9 @@
  * | `waiting` | It is a function that waits, perhaps for a later call. | leaves the entry as it is | pass it |
  * | `ended` | Its handler has returned. | has no check | pass it |
  *
- * A call only moves down this table. A new copy of a failed call arrives behind the later calls, so it does not bring
- * them back to `ordered`. A late copy finds that a later call has written the entry, perhaps on another server.
+ * A call only moves down this table. If the client sends a failed call again, the calls that are `behindFailure` stay
+ * so, because the new copy has arrived after them. A *late copy* is one that finds the number of a later call in the
+ * entry, which another server may have written.
  *
  * In each state, an attempt can reach its check before the previous call has ended or written the entry:
  *
@@ -24,7 +25,7 @@
  * | `checked` | An attempt has reached it. | Further attempts don't wait there. |
  * | `early` | The check has missed the previous call. | The call waits outside, and runs again as `checked`. |
  *
- * The queue of a page has a stricter check (`Mutation.ts`).
+ * The mutations of a page have a stricter check (`Mutation.ts`).
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
@@ -55,19 +56,26 @@ export interface Pipeline {
   /** How many calls have arrived, and how many have succeeded. */
   arrivals: number
   successes: number
-  /** The calls that have not ended, by the number of the call before them. No set is empty. */
+  /** The calls that have not ended, grouped by the number of the call that precedes them. No set is empty. */
   readonly open: Map<number, Set<PipelinedCall>>
-  /** Numbers of calls that have failed, and that their client may send again. Later calls must fail, too. */
+  /**
+   * The numbers of calls that have failed, and that their client may send again. The calls after them must fail too, or
+   * they would overtake that retry.
+   */
   readonly owed: Set<number>
-  /** Whether the body of a function has written, or may have, in any of its calls. */
+  /**
+   * Set once any call of this pipeline has written data, or may have. Only used for functions, whose calls may all be
+   * reads.
+   */
   hasDataWrites?: true
 }
 
 /** A call in its pipeline. */
 export class PipelinedCall {
   /**
-   * The write of the entry, for a call that takes. Only a transaction that has written nothing else can tell what it
-   * has taken. So `idempotency.ts` notes that first, and then runs this.
+   * Set by the check of a call that takes items: the write of the entry, which has not run yet. A transaction can list
+   * what it has taken only while it has written nothing else. So `idempotency.ts` makes that list first, and then runs
+   * this.
    */
   lastWrite: AnyEffect | undefined
   private readonly callOrder: Order
@@ -107,7 +115,11 @@ export class PipelinedCall {
     return this.state === "behindFailure"
   }
 
-  /** Whether a result may come from a snapshot that lacks the commits of the calls before this one (`asReader`). */
+  /**
+   * Whether a function that only reads may use a snapshot that lacks commits of the calls before it (`asReader`). It
+   * may if no earlier call was open when it arrived, or if none has written data, unless one has ended without a known
+   * outcome.
+   */
   get mayMissCommits(): boolean {
     return !this.callOrder.followsUnknown && (this.wasFirst || this.pipeline.hasDataWrites !== true)
   }
@@ -148,7 +160,10 @@ export class PipelinedCall {
     return (this.previous = lower)
   }
 
-  /** The call that must commit before this one. A copy that arrived later may queue behind it, and is skipped. */
+  /**
+   * The call that must commit before this one. Other copies of this call are skipped. So are copies of earlier calls
+   * that arrived after this one, because they may be queued behind it, and the two would wait for each other.
+   */
   private get before(): PipelinedCall | undefined {
     let before = this.lower
     while (before !== undefined && (before.arrival > this.arrival || before.callOrder.number === this.callOrder.number))
@@ -166,7 +181,9 @@ export class PipelinedCall {
     this.wakeNext(fiber)
   }
 
-  /** The next call runs in a later iteration of the event loop, when the commit of this one is queued. */
+  /**
+   * Wakes the calls that wait for this one. They run in a later iteration of the event loop, when its commit is queued.
+   */
   private wakeNext(fiber: Fiber.Fiber<unknown, unknown>): void {
     if (this.waiters.length > 0)
       for (const wake of this.waiters.splice(0)) fiber.currentDispatcher.scheduleTask(wake, 0)
@@ -176,12 +193,15 @@ export class PipelinedCall {
     return Effect.callback((resume) => void this.waiters.push(() => resume(Effect.void)))
   }
 
-  /** Whether a copy of an earlier call may still come. Most calls are alone, and need not record their number. */
+  /**
+   * Whether the call must write its number to the entry. It must if a copy of an earlier call may still arrive, which
+   * that number then stops. Most calls overlap with no other, and save this write.
+   */
   private get mustRecordNumber(): boolean {
     return this.callOrder.previous !== 0 || this.callOrder.followsUnknown
   }
 
-  /** `last`: the highest number that the pipeline has recorded. */
+  /** Returns the error if this call must not commit. `last` is the highest number that the pipeline has recorded. */
   private refusal(last: number): Effect.Effect<never, StoreError> | undefined {
     if (last > this.callOrder.number) return refusal("Overtaken", "a later call of this client has taken effect first")
     if (this.isBehindFailure) return refusal("StoreLost", "the store has failed at the call before it")
@@ -197,8 +217,9 @@ export class PipelinedCall {
   }
 
   /**
-   * Runs a call when the one before it has written the entry, so that both can share a batch. A conflict may undo that
-   * write. The call then fails as early, and runs again when all before it have ended.
+   * Runs a call as soon as the call before it has written the entry, so that both can share a batch. A conflict may
+   * undo that write. This call then fails with an error that `isEarly` accepts, and runs again when all earlier calls
+   * have ended.
    */
   afterEarlierWrite<A>(run: AnyEffect<A>, isEarly: (error: unknown) => boolean): AnyEffect<A> {
     return Effect.flatMap(this.untilEarlierWrite(), () =>
@@ -215,10 +236,11 @@ export class PipelinedCall {
   }
 
   /**
-   * Runs the transaction of a call, and again each time that `checked` finds it too early.
+   * Runs the transaction of a call, and runs it again each time that its check finds that it was too early.
    *
-   * A copy that finds its stored outcome is not checked. After an immediate response, its client would conclude that
-   * the calls before it wait, and would retry them out of order. So a result waits until those have ended or left.
+   * It also holds back the result until all earlier calls have ended or begun to wait. That matters for a copy that
+   * finds its stored outcome, and so has no check. If it answered at once, the client would conclude that the earlier
+   * calls wait for data, and would retry them out of order.
    */
   retryingIfEarly<A>(transaction: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
@@ -235,14 +257,19 @@ export class PipelinedCall {
     })
   }
 
-  /** Adds the check to a transaction. A failure or a wait is checked, too: it may come from running too early. */
+  /**
+   * Adds the check to the end of a transaction. A call that fails or would wait is checked too, because it may have
+   * done so only for lack of the previous call's changes.
+   */
   checked<A>(store: StoreKey<any>, run: AnyEffect<A>, { isFunction, takes }: Ordered): AnyEffect<A> {
-    // Once a body has called `Tx.retry`, only `orElse` can keep its transaction from waiting.
+    // `orElse` turns the wait of a function into the value `waits`, so that the check can run before the wait begins.
     const tried: AnyEffect<A | typeof waits> = isFunction ? Tx.orElse(run, () => Effect.succeed(waits)) : run
     return Effect.withFiber((fiber) => {
       const body = Effect.suspend(() => {
         const [first, { successes }] = [this.before, this.pipeline]
-        // A commit checks its reads. A failure or a wait does not, and may have missed a call that has just ended.
+        // Returns the call whose number the attempt must find in the entry. That is usually the call that is before it
+        // now. But a failure or a wait commits nothing, so the store never validates its reads. If a call has succeeded
+        // since the attempt began, the attempt may have missed it, and must see the call that was before it then.
         const mustSee = (end: End) =>
           end === "success" || this.hasLeft || this.pipeline.successes === successes ? this.before : first
         const check = (end: End) =>
@@ -258,9 +285,10 @@ export class PipelinedCall {
   }
 
   /**
-   * Waits inside the transaction until the call before has written the entry. New attempts would fetch their reads
-   * again, one call after the other. But an attempt may hold keys for which that call queues. So only the first attempt
-   * waits, and not long.
+   * Waits inside the transaction until the call before has written the entry. This is faster than starting a new
+   * attempt later, because the calls would then fetch their reads one after the other. But the attempt may hold keys
+   * that the earlier call is queued for, which would block both. So only the first attempt waits, for at most
+   * `briefMillis`.
    */
   private briefWait(): Effect.Effect<unknown> {
     const isFirst = this.timing === "unchecked"
@@ -293,16 +321,18 @@ export class PipelinedCall {
       const before = mustSee(end)
       if (before !== undefined && last < before.callOrder.number) {
         this.timing = "early"
-        // An interruption is no outcome of the call, so nothing records it.
+        // End the attempt by an interruption, because a failure would be stored as the outcome of the call.
         return Effect.interrupt
       }
-      // The call before has taken effect on another server, and may have written anything.
+      // The entry has the number of the call before, but that call has not written it here. So it has taken effect on
+      // another server, and may have written any data.
       if (before !== undefined && before.writes === 0) this.noteDataWrite()
       if (this.hasLeft) return Effect.void
-      // A function that waits may have been passed on an earlier connection, without its client knowing.
+      // Don't refuse a waiting function as a late copy. Later calls may rightly have passed it on an earlier
+      // connection, without its client knowing.
       const refused = this.refusal(end === "wait" ? 0 : last)
       if (refused !== undefined) return refused
-      // The next call waits for the end of one that has not written the entry.
+      // If this call does not write the entry, the next one waits for its end instead.
       if (end !== "success" || !this.mustRecordNumber) return Effect.void
       invariant(this.state === "ordered" && last <= number, "calls write the entry of their pipeline in order")
       this.noteWrite(fiber)

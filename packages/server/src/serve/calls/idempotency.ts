@@ -63,12 +63,16 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
     }))
   )
 
-/** All members of a store share the series of a client. So what a call took begins with the name of its member. */
+/**
+ * The prefix of the stored text that says what a call has taken. It names the *member*, such as a queue, because a
+ * client uses the same series for all members of a store, and only the right one may requeue the items.
+ */
 const takenFrom = (member: string): string => `${JSON.stringify(member)} `
 
 /**
- * Requeues what a call has taken from a member. If the call has not arrived yet, it will do nothing. Recording that needs
- * the right. Without it, this fails with `Denied`, because the call may still come when the right is back. Idempotent.
+ * Requeues what a call has taken from a member, and marks the call as given up. If the call has not arrived yet, that
+ * mark makes it do nothing when it does. Creating a new entry for the mark needs the right. Without it, this fails with
+ * `Denied`, because the call could still arrive and run after the user has got the right back. Idempotent.
  */
 export const requeue = (
   { name, store }: { readonly name: string; readonly store: StoreKey<any> },
@@ -101,7 +105,10 @@ export const requeue = (
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
 
-/** A call that may say by itself what it has taken (`ServerCall.noteTaken`). Otherwise that is what it has deleted. */
+/**
+ * A call that may take items. `taken` is set if it has described them itself (`ServerCall.noteTaken`). Otherwise they
+ * are the cells that it has deleted.
+ */
 interface Taker {
   readonly taken?: string | undefined
   readonly pipelined?: Pick<PipelinedCall, "lastWrite" | "noteDataWrite"> | undefined
@@ -149,7 +156,8 @@ const usedKey = (name: string): StoreError =>
 const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean) => {
   const codec = outcomeCodec<A>(success, error)
   if (!isOfMutations) return { ...codec, calls: storedCalls(store), maxAge: maxAgeMillis }
-  // After `CommitUnknown`, a page would ask for an unreadable outcome for ever.
+  // If a mutation's stored outcome can't be decoded, answer that the mutation is past. The usual error is
+  // `CommitUnknown`, after which a page would ask again for ever.
   const decode = (text: string, secret: string, id: CallId) =>
     Effect.mapError(codec.decode(text, secret, id), () => new OutOfOrder({ isPast: true }))
   return { ...codec, decode, calls: storedCalls(store, keepMutationMillis), maxAge: mutationExpiryMillis }
@@ -158,9 +166,9 @@ const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean
 /**
  * Runs a call, and returns its outcome. Usually a failure ends the transaction, and a second one stores it.
  *
- * A mutation on a store whose reads may lag is the exception. It could fail only because its reads lack the mutation
- * before it, and a store checks reads only at a commit. So a failure that the data has caused is returned as a value
- * here, and commits together with those reads.
+ * The exception is a mutation on a store whose reads may lag behind. It might fail only because its reads lack the
+ * previous mutation, and the store validates reads only in a commit. So a failure that the data has caused is returned
+ * as a value here. It is then stored by the same transaction, whose commit validates those reads.
  */
 const outcomeOf = <A>(
   run: Run<A>,
@@ -183,28 +191,34 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
   const { calls, decode, encode, maxAge } = storageOf<A>(given, isOfMutations)
   const prefix = takenFrom(name)
 
-  /** Returns the outcome of the first call with a key. If there is none, this call is the first. */
+  /**
+   * Returns the stored outcome for the call's idempotency key. If there is none, runs `next`, and stores its outcome.
+   */
   const byKey = (fiber: Fiber.Fiber<unknown, unknown>, { fit, id, key, permit }: Call, next: Run<Outcome<A>>) => {
     if (key === undefined) return next
     const secret = prefix + key.key
     const entry = entryOf(fiber, secret)
     return Effect.gen(function* () {
       const payload = `${fingerprint(secret, yield* key.payload)} `
-      // Unlike a copy, a new call needs the right even for a stored outcome.
+      // A retried copy gets its stored outcome without the right. But this is a new call, so it needs the right.
       const text = yield* permit(calls.read(entry))
-      // It may come from another release than the first call, and would then misread the outcome.
+      // The new call may come from another release than the first one, and could misread the outcome. So compare the
+      // Schemas first.
       if (fit !== undefined) yield* fit
       if (text.startsWith(payload)) return yield* decode(text.slice(payload.length), secret, id ?? noId)
       if (text !== "") return Exit.fail(usedKey(name))
       const outcome = yield* next
-      // The error tells the caller to try again later, so the key must stay free.
+      // This kind of failure tells the caller to try again later, so it is not stored under the key.
       if (hasGivenUp(outcome)) return outcome
       yield* calls.write(entry, payload + (yield* encode(outcome, secret)), { timeToLive: key.millis })
       return outcome
     })
   }
 
-  /** Returns the outcome of the first copy of a call. If there is none, this copy is the first. */
+  /**
+   * Returns the stored outcome of an earlier copy of this call. If there is none, runs `next`, and stores its outcome.
+   * `isRefused` says that this outcome is a denial.
+   */
   const byId = (fiber: Fiber.Fiber<unknown, unknown>, call: Call, next: Run<Outcome<A>>, isRefused = false) => {
     const { id } = call
     if (id === undefined) return next
@@ -213,6 +227,7 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
     // Combinators take a third less time here than a generator.
     return Effect.flatMap(calls.last(entry), (last): Run<Outcome<A>> => {
       if (last !== undefined && last.sequence >= sequence) {
+        // An earlier copy has run, perhaps on another server, and may have written data.
         call.pipelined?.noteDataWrite()
         return last.sequence > sequence || last.outcome === left ? late(id) : decode(last.outcome, series, id)
       }
@@ -249,10 +264,11 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
       const found = finalErrorOf(cause)
       if (Option.isNone(found)) return Effect.failCause(cause)
       const failure = Effect.succeed(Exit.fail(found.value))
-      // A key does not keep a denial, so the caller can use it again when it has the right, or the right release.
+      // A denial or `Outdated` is not stored under the idempotency key. So the caller can use the key again once it has
+      // the right, or has been updated.
       const isRefused = isDenial(found.value)
       const outcome = isRefused || hasCode(found.value, "Outdated") ? failure : byKey(fiber, call, failure)
-      // Without a label, because reports and spans would show a second call, and one that has succeeded.
+      // This transaction has no label. Otherwise reports and spans would show it as a second call that has succeeded.
       return Tx.transactWith(byId(fiber, call, outcome, isRefused), { store })
     })
     return Effect.flatten(settled)

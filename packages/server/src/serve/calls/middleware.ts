@@ -34,8 +34,11 @@ export interface Call {
 }
 
 /**
- * `target` is `undefined` if a call needs no right. `isRepeatable`: the call only reads. The handler must pass what it
- * does to `permit`, which checks the right first. A retried call needs no right for the result that it has already.
+ * Wraps the handler of an operation. `target` is `undefined` if its calls need no right. `isRepeatable` says that they
+ * only read.
+ *
+ * The guard does not check the right by itself. The handler must wrap its work in `permit`, which does. So a retried
+ * call can get its stored result without the right.
  */
 type Guard<S> = (
   name: string,
@@ -50,11 +53,16 @@ const laneOf = (target: Target | undefined): LaneName => {
   return target.isWrite ? "write" : "read"
 }
 
-/** Whether a user's call only reads. It must not make writers wait then. */
+/**
+ * Whether this is a user's call that only reads. It then runs with `IsYielding`, so that it never makes writers wait.
+ */
 const isOfReader = (caller: Caller, target: Target | undefined): boolean =>
   caller._tag !== "Administrator" && target?.isReading === true
 
-/** Lets the runs of live queries wait among the reads of a user. They don't count towards `maxCalls` a second time. */
+/**
+ * Returns `withPermit`, which makes a run of a live query wait in the user's lane of reads. The runs are counted apart
+ * from the connection's calls, because their subscription counts towards `maxCalls` already.
+ */
 const permitsIn = (workload: Workload) => {
   const connections = new WeakMap<object, InFlight>()
   return (name: string, client: object, user: string | undefined): WithPermit => {
@@ -67,7 +75,10 @@ const permitsIn = (workload: Workload) => {
   }
 }
 
-/** Runs a call in the trace of its client. With the option `traces`, it has a span in that trace already. */
+/**
+ * Runs a call as part of its client's trace. If the server has the option `traces`, the call is in a span of that trace
+ * already, and nothing more is needed.
+ */
 const inTraceOf = <A, E, R>(parent: ExternalSpan, call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ cache }) => (cache.span?.traceId === parent.traceId ? call : Effect.withParentSpan(call, parent)))
 

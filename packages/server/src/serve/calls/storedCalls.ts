@@ -20,7 +20,7 @@ import { digest } from "./secrets.ts"
 /** The last call of a series. */
 export interface LastCall {
   readonly sequence: number
-  /** When the next call must prolong the life of this entry. */
+  /** From this time on, a call of the series must also extend the entry's time to live. */
   readonly renewMillis: number
   /** What the call took, and from which member. Empty if nothing. */
   readonly taken: string
@@ -28,10 +28,12 @@ export interface LastCall {
   readonly outcome: string
 }
 
-/** Stored instead of the outcome if the caller was interrupted. */
+/** Stored in place of the outcome if the caller was interrupted, and has left without the result. */
 export const left = ""
 
-/** An entry is one text, because every call reads and writes one, and a struct takes several times as long. */
+/**
+ * An entry is stored as one string. Every call reads and writes one, and encoding a struct takes several times as long.
+ */
 const toText = ({ outcome, renewMillis, sequence, taken }: LastCall): string =>
   `${sequence} ${renewMillis} ${taken.length} ${taken}${outcome}`
 
@@ -51,7 +53,10 @@ type Entries = DMap.DMap<string, string, any>
 
 const maps = new Map<StoreKey<any>, Entries>()
 
-/** No user may reach this map: it has the results of others, and cells to put back. */
+/**
+ * The map with the entries. No user may reach it, because it has the results of other users, and cells that a requeue
+ * writes back.
+ */
 export const lastCallsOf = (store: StoreKey<any>): Entries => {
   let map = maps.get(store)
   if (map === undefined) {
@@ -67,12 +72,13 @@ export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): s
   heldFor(callerOf(fiber).user, digest(secret))
 
 /**
- * Ends each part of a long text but the last one. A text never ends with it, because neither JSON nor base64url does. A
- * long text has what the call took twice, so it may be too long for one value.
+ * An entry may be too long for one value, because it has the items of a take twice: as the result, and for a requeue.
+ * It is then split into parts, and each part but the last ends with this mark. A whole text never ends with it, because
+ * neither JSON nor base64url does.
  */
 const more = "+"
 
-/** The key of a further part. No digest has a dot. */
+/** The key of one part of an entry. It can't be the key of another entry, because the digests in these have no dot. */
 const keyOf = (entry: string, part: number): string => (part === 0 ? entry : `${entry}.${part}`)
 
 /** Splits a string into parts of about `length`, but never within a character. */
@@ -88,7 +94,10 @@ const split = (text: string, length: number): ReadonlyArray<string> => {
   return [...parts, text.slice(start)]
 }
 
-/** The entries of one store. All methods join a transaction. `keepMillis`: how long an outcome stays at least. */
+/**
+ * Reads and writes the entries of one store. All methods join a transaction. An outcome stays for at least
+ * `keepMillis`.
+ */
 export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMillis) => {
   const usualLife = { timeToLive: keepMillis + deduplicationMillis }
   const calls = lastCallsOf(store)
@@ -102,10 +111,10 @@ export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMill
         : Effect.succeed(text)
     })
 
-  /** `keep`: leaves the expiry time of the entry as it is. */
+  /** Writes an entry. If `life` is "keep", its expiry time stays as it is. */
   const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = usualLife) =>
     Effect.flatMap(store, ({ capabilities }): Effect.Effect<unknown, StoreError, any> => {
-      // A character has at most 3 bytes.
+      // A character has at most 3 bytes, so a part of a quarter of `valueBytes` characters fits into one value.
       const [first, ...rest] = split(text, Math.ceil(capabilities.limits.valueBytes / 4) + 1)
       const written = life === "keep" ? calls.modify(entry, () => first!) : calls.set(entry, first!, life)
       if (rest.length === 0) return written
@@ -118,7 +127,10 @@ export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMill
     write,
     now: Operation.make(store, "calls.now", (tx) => tx.nowMillis()),
     last: (entry: string) => Effect.map(read(entry), (text) => (text === "" ? undefined : fromText(text))),
-    /** Keeps the expiry time of the entry while it is far away, because a new one costs two more writes. */
+    /**
+     * Stores the next call of a series. Until `renewMillis`, it keeps the entry's expiry time, because a new one costs
+     * two more writes.
+     */
     replace: (entry: string, last: LastCall | undefined, next: Omit<LastCall, "renewMillis">, now: number) =>
       last !== undefined && now < last.renewMillis
         ? write(entry, toText({ ...next, renewMillis: last.renewMillis }), "keep")

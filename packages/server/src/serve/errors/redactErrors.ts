@@ -23,7 +23,10 @@ import { currentCaller } from "../../auth/Caller.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 
-/** Returns the same kind of error without its details, or `undefined` if it is only about the caller, and may pass. */
+/**
+ * Returns the same kind of error without its details. Returns `undefined` if the error is only about the caller, who
+ * may then see all of it.
+ */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
   const outcome = reason._tag === "CommitUnknown" ? "It has taken effect once or not at all" : "Nothing was changed"
   const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""
@@ -49,7 +52,8 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
     case "CommitUnknown":
       return commitUnknown(message, { client: reason.client, sequence: reason.sequence })
     case "Denied":
-      // The store may have refused the server itself.
+      // Only these codes are about the caller. Any other `Denied` may come from the store, which has refused the
+      // server.
       return reason.code === "MissingRight" || reason.code === "NotOffered" || reason.code === "SessionEnded"
         ? undefined
         : denied(message)
@@ -66,14 +70,20 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
 const withoutKeys = ({ conflict: { attempt, elapsedMillis, local }, label }: RetriesExhausted) =>
   new RetriesExhausted({ label, conflict: { keys: [], ranges: [], attempt, elapsedMillis, local } })
 
-/** Whether an error is about the entries or the Schema of a collection. No store has these reasons. */
+/**
+ * Whether an error is about the entries or the Schema of a collection. A backend never fails with these reasons, so
+ * they reveal nothing about it.
+ */
 export const isAboutCollection = (error: unknown): boolean =>
   StoreError.is(error) && ["NotUnique", "Undecodable", "SchemaMismatch"].includes(error.reason._tag)
 
 /** Returns the error that an end user gets for a failure. */
 type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
 
-/** Users can cause such errors at any speed, so the result logs only some of each reason. */
+/**
+ * Returns a function that redacts an error, and logs the original. Users can cause such errors at any rate, so it logs
+ * only some of each reason.
+ */
 export const redactErrors = (label: string): RedactErrors => {
   const refused = refusals()
   return (error) => {

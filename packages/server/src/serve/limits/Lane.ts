@@ -2,10 +2,11 @@
  * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
  * are served round-robin. A call that has waited too long is refused before it has done anything.
  *
- * The limit needs no setting. `Backlog` counts the calls that have ended within a target time, `targetMillis`. By
- * Little's law, calls take that time if as many run at once as end in that time. A few more may run, so the limit rises
- * until calls take that long. Every lane has the same few, so users who compete for a store end up with equal shares of
- * it, as the connections of FAST TCP do.
+ * The number of calls that may run at once adapts by itself. `Backlog` counts the calls that have ended within the last
+ * `targetMillis`, the time that a call should take at most. If exactly that many run at once, each takes about
+ * `targetMillis` (Little's law). The lane allows `spareCalls` more. So while the store is faster than the target, the
+ * limit rises, and it stops rising when calls take about that long. Every lane has the same `spareCalls`, so users who
+ * compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -17,8 +18,8 @@ import { Backlog, burstFactor } from "@weft/domain/internal"
 const spareCalls = 8
 
 /**
- * Calls may block the event loop so long, in milliseconds. Then the lane pauses for
- * one iteration, in which the server answers pings and other users.
+ * For how many milliseconds the calls of a lane may block the event loop. The lane then pauses for one iteration of the
+ * loop, in which the server answers pings and other users.
  */
 const sliceMillis = 10
 
@@ -30,7 +31,10 @@ export interface Permit {
   readonly connection: object
   /** How many calls it counts as, such as the commits of a batch. */
   readonly weight: number
-  /** Whether its connection has few calls in the lane. Then `spareCalls` more may run, so that a flood does not delay it. */
+  /**
+   * Whether its connection has only few calls in the lane. Such a call may exceed the limit by another `spareCalls`, so
+   * that a flood from another connection does not delay it.
+   */
   readonly isQuiet: boolean
   /** When it has arrived, and later when it has started, in milliseconds of a monotonic clock. */
   sinceMillis: number
@@ -40,9 +44,15 @@ export interface Permit {
 }
 
 export interface Policy {
-  /** `false` for calls that may take any time. They would keep all others waiting. */
+  /**
+   * Whether the lane limits how many calls run at once. `false` for calls that may take any time, because a few of them
+   * would keep all others waiting.
+   */
   readonly limitsRunning: boolean
-  /** `false` for calls that must get through. They may always wait as long as those of a burst. */
+  /**
+   * Whether queued calls are refused sooner under overload. `false` for calls that must get through. These may always
+   * wait for the longer time that is allowed during a short burst.
+   */
   readonly sheds: boolean
 }
 
@@ -73,7 +83,7 @@ export class Lane {
     this.clock = clock
   }
 
-  /** Returns whether the call may run at once. If not, `wait` for a permit. In both cases, `leave` at its end. */
+  /** Returns whether the call may run at once. If not, call `wait`. In both cases, call `leave` when it has ended. */
   enter(permit: Permit): boolean {
     this.backlog.arrive(permit.weight)
     const isBehind = this.queued > 0 && (!permit.isQuiet || this.queuedQuiet > 0 || this.queues.has(permit.connection))
@@ -108,8 +118,8 @@ export class Lane {
     this.running -= permit.weight
     this.backlog.took(now - permit.sinceMillis)
     this.backlog.end(permit.weight, now, this.oldestSince)
-    // If no call has started since, this one has probably blocked the event loop all the time. If it has only waited,
-    // the needless pause is harmless.
+    // If no other call has started since this one, it has probably blocked the event loop for its whole time. If it has
+    // only waited for I/O instead, the lane pauses without need, which does no harm.
     if (permit === this.lastStarted) this.busyMillis += now - permit.sinceMillis
     if (this.queued > 0 || this.busyMillis >= sliceMillis) this.drainSoon(fiber)
   }
@@ -171,7 +181,8 @@ export class Lane {
 
   private startNext(fiber: AnyFiber): void {
     const endMillis = this.now() + sliceMillis
-    // The loop also visits a connection again that it has moved to the end.
+    // A connection that was served is moved to the end of the map. The loop then reaches it again, which makes it
+    // round-robin.
     for (const [connection, queue] of this.queues) {
       const permit = queue.values().next().value!
       if (!this.hasCapacity(permit)) continue
@@ -179,12 +190,15 @@ export class Lane {
       if (this.queues.delete(connection)) this.queues.set(connection, queue)
       this.start(permit)
       permit.resume!(true)
-      // The call has run until its first wait.
+      // `resume` has run the call up to its first wait, which may have used up the time of this slice.
       if (this.now() >= endMillis) return this.drainSoon(fiber)
     }
   }
 
-  /** Refuses late calls also while none ends, and reports the length of the queue, until it is empty. */
+  /**
+   * Starts a timer that runs until the queue is empty. It refuses calls that have waited too long even if no running
+   * call ends, and reports the length of the queue as a metric.
+   */
   private watch({ context }: AnyFiber): void {
     if (this.isWatched) return
     this.isWatched = true

@@ -5,8 +5,9 @@
  * Refusing the next call, as `Workload` does, would not be enough. The size of a result is known only after the call,
  * and the next caller is rarely the greedy one. So the server closes connections instead.
  *
- * While there is capacity, anyone may use it. Beyond `maxClientBytes`, the server takes the user who has the most, that
- * user's address with the most, and closes its largest connection. All visitors without a login are one user.
+ * While there is capacity, anyone may use it. Beyond `maxClientBytes`, the server finds the user who takes the most
+ * memory, then that user's address that takes the most, and closes the largest connection from there. All visitors
+ * without a login count as one user.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -30,11 +31,14 @@ export interface Shared {
   readonly bytes: number
 }
 
-/** The memory of the server, a user, an address or a connection. Each counts a shared thing once. */
+/**
+ * A node in the tree of memory use: the server, below it the users, below each user its addresses, and below these the
+ * connections. `bytes` is the sum of a node's `parts`, in which each `Shared` thing counts only once.
+ */
 class Share {
   bytes = 0
   readonly parts = new Map<string | Account, Share>()
-  /** How often each thing is held: by a connection itself, or else by parts. */
+  /** For a connection, how many times it holds each shared thing. For other nodes, how many of their parts hold it. */
   private readonly held = new Map<Shared, number>()
   readonly parent: Share | undefined
   private readonly key: string | Account
@@ -65,8 +69,8 @@ class Share {
   }
 
   /**
-   * The connection to evict: the largest one in the largest part. Among equal ones it is the newest, so that the older
-   * ones get their responses in the end.
+   * The connection to evict, found by descending into the largest part at each level. Of equal parts it takes the
+   * newest, so that older connections survive long enough to get their responses.
    */
   get largest(): Account {
     if (typeof this.key !== "string") return this.key
@@ -81,7 +85,10 @@ class Share {
   }
 }
 
-/** Pages import the handlers of a server, and their bundlers would refuse an import of `node:v8`. */
+/**
+ * The limit of the heap. This avoids an `import` of `node:v8`, because the code of a page may import this file, and its
+ * bundler would refuse that.
+ */
 const heapBytes = (): number => process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit
 
 export class Memory {
@@ -102,14 +109,16 @@ export const unauthenticated = "\0unauthenticated"
 
 /** The memory of one connection. Any growth may evict this account or others. A closed account counts nothing. */
 export class Account {
-  /** The part that counts towards `maxLiveBytes`. `KeptResult` keeps it. */
+  /** The bytes that count towards `maxLiveBytes`. `KeptResult` updates this field. */
   liveBytes = 0
   readonly memory: Memory
   private readonly onEviction: (why: string) => void
   private readonly calls = new Set<{ interruptUnsafe(): void }>()
   private share: Share | undefined
 
-  /** `onEviction` must end the connection. It is called in the middle of the work of any connection. */
+  /**
+   * `onEviction` must end the connection. It may be called at any time, even while another connection is being served.
+   */
   constructor(memory: Memory, address: string, onEviction: (why: string) => void) {
     this.memory = memory
     this.onEviction = onEviction
@@ -120,13 +129,18 @@ export class Account {
     return this.share === undefined
   }
 
-  /** Objects that stand for its user and its address, until it is closed. */
+  /**
+   * Objects whose identity stands for the account's user and address, for use as keys. `undefined` once it is closed.
+   */
   get owners(): { readonly user: object; readonly address: object } | undefined {
     const address = this.share?.parent
     return address && { user: address.parent!, address }
   }
 
-  /** Call it before the account holds anything shared. `undefined` is the administrator. */
+  /**
+   * Moves the account to its user after the handshake. `undefined` is the administrator. Call it before the account
+   * holds anything `Shared`.
+   */
   assignTo(user: string | undefined, address: string): void {
     if (this.share === undefined) return
     const { bytes } = this.share
@@ -165,8 +179,8 @@ export class Account {
   close(): void {
     this.share?.remove()
     this.share = undefined
-    // The end of a socket reaches its calls only after the server has read all other sockets. By then, these could have
-    // taken the same memory many times over.
+    // Interrupt the calls right away. They would notice the closed socket only after the server has read all other
+    // sockets, and by then other connections could have taken the freed memory many times over.
     queueMicrotask(() => this.calls.forEach((call) => call.interruptUnsafe()))
   }
 

@@ -49,7 +49,10 @@ const policies: Readonly<Record<LaneName, Policy>> = {
 /** What a call takes in memory beside its payload: its fiber, its context and its transaction. */
 const callBytes = 2048
 
-/** A connection may always have one call of this size, whatever the other connections of its user have. */
+/**
+ * A connection with nothing in flight may always start a call of up to this size, even if the other connections of its
+ * user have used up `maxUserQueueBytes`.
+ */
 const smallCallBytes = 64 * 1024
 
 /** A connection with fewer calls in a lane is *quiet*. The lane lets its calls pass a flood from other connections. */
@@ -79,7 +82,7 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 export class Workload {
   readonly limits: { readonly [Name in keyof WorkLimits]-?: number }
   private readonly lanesByUser = new Map<string | undefined, Partial<Record<LaneName, Lane>>>()
-  /** With so many users, idle ones are forgotten. */
+  /** When `lanesByUser` has so many users, the idle ones are removed from it. */
   private sweepAt = 1024
   private readonly refused = refusals()
 
@@ -99,8 +102,8 @@ export class Workload {
   }
 
   /**
-   * Runs a call when it has a permit. If the call is refused, `start` is never called. If the call begins to wait for others,
-   * it must call `releasePermit`, because they may be in line behind it.
+   * Runs a call when it has a permit. If the call is refused, `start` is never called. A call that begins to wait for
+   * data must call `releasePermit`, because the call that would bring this data may be queued behind it.
    */
   call<A, E, R>(
     work: Work,
@@ -111,7 +114,8 @@ export class Workload {
       const { connection, weight } = work
       const isQuiet = connection.calls[work.lane] < quietCalls
       const permit: Permit = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
-      // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
+      // The counting is inside `suspend`, so that it happens only after the finalizer below is in place. Otherwise an
+      // interruption between the two would leave the call counted for ever.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.laneOf(work, fiber)
         const error = this.count(work, own, fiber)
@@ -168,7 +172,10 @@ export class Workload {
     this.sweepAt = Math.max(this.sweepAt, 2 * this.lanesByUser.size)
   }
 
-  /** Counts a call, or returns why it does not fit. One call always fits, however large it is. */
+  /**
+   * Counts a call, or returns the error if it exceeds a limit. The limits of bytes always admit one call, however
+   * large.
+   */
   private count(work: Work, lane: Lane, fiber: AnyFiber): StoreError | undefined {
     const { maxCalls, maxQueueBytes, maxUserQueueBytes } = this.limits
     const { connection, name } = work
@@ -187,7 +194,10 @@ export class Workload {
   }
 }
 
-/** Upkeep counts by itself, so that other calls can't crowd it out. */
+/**
+ * The number of calls that count towards `maxCalls` for this one. Upkeep is counted separately, so that other calls
+ * can't crowd it out.
+ */
 const callsBeside = ({ connection: { calls }, lane }: Work): number =>
   lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait
 

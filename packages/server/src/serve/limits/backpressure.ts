@@ -19,8 +19,8 @@ import type { Account } from "./Memory.ts"
 export const maxUnreadBytes = 16 * 1024 * 1024
 
 /**
- * Returns an effect that waits while too many responses wait for a client, or `undefined` if there is room now. `kept` is
- * the result that waits with it.
+ * Returns an effect that waits until the client has read enough of its responses, or `undefined` if there is room now.
+ * `kept` is the result that the waiting call holds in memory, which is counted during the wait.
  */
 type UntilRead = (kept?: unknown) => Effect.Effect<void> | undefined
 
@@ -31,7 +31,7 @@ export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
   const hasRoom = () => socket.writableLength <= maxUnreadBytes || socket.destroyed
   const changed = Latch.makeUnsafe()
   const report = () => void changed.openUnsafe()
-  // Each response that waits has listeners of its own.
+  // Each waiting response adds its own listeners to the socket, so turn off Node's warning about too many.
   socket.setMaxListeners(0).on("drain", report).on("close", report)
   const wait: Effect.Effect<void> = Effect.suspend(() => {
     if (hasRoom()) return Effect.void
@@ -57,7 +57,7 @@ export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
   return (kept) => (hasRoom() ? undefined : kept === undefined ? wait : keep(kept))
 }
 
-/** Returns the same connection. It gives the next calls only after `untilRead`. */
+/** Wraps a connection so that the server reads no further calls from it while there is no room for their responses. */
 export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socket.Socket =>
   Socket.make({
     reader: Effect.map(socket.reader, (reader) => ({
@@ -68,8 +68,9 @@ export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socke
   })
 
 /**
- * Runs a call when its client has room for a response, and keeps the result back until it has room again. Many calls may
- * have begun before the first response was written. So the result of a read is not kept: the read runs again.
+ * Runs a call when there is room for its response. Other calls may fill that room meanwhile. The result of a write is
+ * then held back until there is room again. The result of a read is dropped instead, to save memory, and the read runs
+ * again later.
  */
 export const answerWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: boolean): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {

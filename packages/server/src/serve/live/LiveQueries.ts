@@ -35,8 +35,8 @@ import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 
 /**
- * Returns the name of a made-up user, whose lane takes the runs of one query that several users share. If all queries
- * had one lane, 16 slow runs would fill it, and stop the others for everybody.
+ * Returns the name of a made-up user for one query. The runs of that query that serve several users wait in the lane of
+ * this made-up user. Each query has its own, because with one lane for all, 16 slow runs would stop all other queries.
  */
 const severalUsersOf = (label: string): string => `\0several users of ${label}`
 
@@ -59,9 +59,9 @@ const mayShare = (
 }
 
 /**
- * Returns the function that reads the store's present version. If the reads of the store may lag, as on a follower,
- * that function fails while the store is behind the client. Any other store that is behind has lost commits, and would
- * never catch up, so its version counts as it is.
+ * Returns the function that reads the store's present version. If the store's reads may lag, as on a Raft follower,
+ * that function fails while the store is behind the version that the client has seen. Other stores can be behind only
+ * if they have lost commits. They would never catch up, so their version is returned as it is.
  */
 const presentOf =
   ({ engine: { backend } }: StoreKey<any>["Service"]): Surroundings["present"] =>
@@ -83,7 +83,10 @@ const presentOf =
     )
   }
 
-/** Gives each query of a message the signature that the client has sent once for its tag. */
+/**
+ * A client sends the description of a query's Schemas (its *signature*) only once for each tag in a message. This
+ * copies it to all queries with that tag.
+ */
 const withSignatures = <M extends Change | Opening>(message: M): M => {
   const byTag = new Map<string, Pick<Wanted, "signature">>()
   for (const { signature, tag } of message.added) if (signature !== undefined) byTag.set(tag, { signature })
@@ -101,14 +104,23 @@ export class LiveQueries {
   /** The context of the handlers' Layer. It has nothing of any subscriber, and no caller. */
   private readonly context: Context.Context<never>
   private readonly served = new Map<string, Served>()
-  /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
+  /**
+   * The built-in queries by which a page follows its mutations (`progressQuery`). They need no right, because each user
+   * reads only its own entries.
+   */
   private readonly ofProgress = new Set<ServedQuery>()
   private readonly subscribers = new Map<string, Subscriber>()
   private readonly queries = new Map<string, SharedQuery>()
   private readonly jointRuns = new JointRuns()
-  /** For subscribers whose connections have no account: those over TCP, or over a transport of the application. */
+  /**
+   * Counts the memory of subscribers whose connections have no `Account` of their own: those over TCP, or over a
+   * transport of the application.
+   */
   private readonly memory: Memory
-  /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
+  /**
+   * Redacts the error if reading a right has failed. Such an error is sent inside a frame, so the redaction of the
+   * stream's own error does not see it.
+   */
   private readonly failForCaller = failForCaller("live queries")
   private opened = 0
 
@@ -166,7 +178,9 @@ export class LiveQueries {
     })
   }
 
-  /** Runs a call that writes. If it succeeds, the subscriber of its client reports it. */
+  /**
+   * Runs a call that writes. If it succeeds, the client's subscriber names it in the next frame that has its change.
+   */
   reporting<A, E, R>({ headers }: Call, write: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     const named = liveCallOf(headers[liveHeader])
     if (named === undefined) return write
@@ -190,7 +204,8 @@ export class LiveQueries {
     const { user } = caller
     const shares = mayShare(own, this.context, store)
     const context = shares ? this.context : own
-    // With `audit`, each user has a `Store` of its own. One transaction can run the queries of only one.
+    // With the option `audit`, each user has a `Store` of its own. But one transaction may have to run a personal query
+    // together with shared ones (`JointRuns`), so they all use the same `Store`.
     const personal = Context.add(own, store, Context.getUnsafe(context, store))
     const common = { store, context, withCommonPermit: this.withCommonPermit }
     const number = this.opened++
@@ -260,8 +275,9 @@ export class LiveQueries {
         follow(served, body, authorize)
       )
     )
-    // `failForCaller` would hide the error of a wrong payload, which is only about the caller. So that error passes it
-    // as a success (`flip`), and becomes a failure again afterwards.
+    // The errors of the right's check must be redacted by `failForCaller`. The errors of `followed`, such as a wrong
+    // payload, are only about the caller, and must not be. So `flip` carries them past `failForCaller` as a success,
+    // and the last step makes them a failure again.
     const guarded = this.guard.call(label, this.ofProgress.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.failForCaller), Effect.flatMap(Effect.fail))
     )

@@ -9,7 +9,10 @@ import type { Patch } from "../../protocol/live/liveFrames.ts"
 /** An item of a list is one piece, unless it has more characters than this. */
 const maxItemLength = 1024
 
-/** A shorter part of the earlier text costs more as two numbers than as a string. */
+/**
+ * A patch copies a part of the earlier text only if it has at least so many characters. A shorter part costs less as a
+ * string than as two numbers.
+ */
 const minCopyLength = 12
 
 /** What a piece takes in memory beside its characters. */
@@ -37,7 +40,7 @@ const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): vo
   pieces.push(isList ? "]" : "}")
 }
 
-/** So many searches of a list cost less than an index of it. */
+/** The first searches scan the list. Building a `Map` of it pays off only after so many. */
 const maxSearches = 8
 
 /** Returns a function that finds the index of a value, or -1 if the list has it more than once or not at all. */
@@ -59,9 +62,12 @@ const finderOf = <A>(list: ReadonlyArray<A>): ((value: A) => number) => {
 
 /** What is known of the items of a result that is a list. */
 export interface Items {
-  /** Each item before its encoding, or `undefined` if it could change. */
+  /** Each item before its encoding. It is `undefined` for an item that is not immutable, whose text can't be reused. */
   readonly values: ReadonlyArray<unknown>
-  /** The text of each item, or `undefined` if the JSON of the result has that item. */
+  /**
+   * The text of each item that an earlier result has encoded already. For the others it is `undefined`, and they are
+   * taken from the result's JSON.
+   */
   readonly texts: ReadonlyArray<string | undefined>
 }
 
@@ -77,8 +83,8 @@ export class ResultText {
   /** `Items.values`, if each item is one piece. */
   private readonly values: ReadonlyArray<unknown>
   /**
-   * By the numbers of earlier texts. Subscribers that have the same earlier text share one patch. No limit counts it,
-   * so it is weak.
+   * The patches that were computed for this text, by the `number` of the earlier text. So subscribers that have the
+   * same earlier text share one patch. They are held weakly, because no limit of memory counts them.
    */
   private patches: Map<number, WeakRef<Patch>> | undefined
 
@@ -113,7 +119,10 @@ export class ResultText {
     return other === this || this.pieces.every((piece, i) => piece === other.pieces[i])
   }
 
-  /** Returns the text of each object that is an item of this result, too. */
+  /**
+   * Returns the text of each of these objects that is also an item of this result, so that it need not be encoded
+   * again.
+   */
   textsOf(values: ReadonlyArray<unknown>): Items["texts"] {
     const own = this.values
     const find = finderOf(own)
@@ -126,7 +135,7 @@ export class ResultText {
     })
   }
 
-  /** Returns the patch that makes this text of an earlier one. It costs O(n) for n characters, once for each pair. */
+  /** Returns the patch that turns an earlier text into this one. It costs O(n) for n characters, once for each pair. */
   patchFrom(earlier: ResultText | undefined): Patch {
     if (earlier === undefined) return [this.text]
     let patch = this.patches?.get(earlier.number)?.deref()
@@ -136,9 +145,9 @@ export class ResultText {
   }
 
   /**
-   * Computes the patch. It expects each piece to have moved as far as the piece before it. If it is not there, it is
-   * searched for, but copied only if the earlier text has it just once. Otherwise a list of a few different values,
-   * such as the states of seats, would fall into many short copies.
+   * Computes the patch. It first looks for each piece at the same offset from its old position as the piece before it.
+   * If it is not there, it searches the earlier text, and copies the piece only if it occurs there exactly once.
+   * Otherwise a list with few distinct values, such as the states of seats, would be split into many short copies.
    */
   private compare(earlier: ResultText): Patch {
     const [pieces, old] = [this.pieces, earlier.pieces]
@@ -161,7 +170,10 @@ export class ResultText {
   }
 }
 
-/** The mark and the bracket come first, and a comma or a bracket follows each item. */
+/**
+ * Returns the index of the piece that has an item of a list. The pieces are the mark, `[`, item 0, `,`, item 1, and so
+ * on.
+ */
 const pieceOfItem = (index: number): number => 2 + 2 * index
 
 /** Joins neighbouring copies, and neighbouring strings. */

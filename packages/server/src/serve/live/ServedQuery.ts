@@ -43,14 +43,19 @@ export class ServedQuery {
   /** The name by which users have the right. */
   readonly name: string
   readonly lifetimeMillis: number | undefined
-  /** The step `authorize`, as a query of its own. Any value admits the subscriber, and an error replaces the result. */
+  /**
+   * The query's `authorize`, as a query of its own. If it succeeds, the subscriber may have the result. If it fails,
+   * the subscriber gets that error instead.
+   */
   readonly authorization: ServedQuery | undefined
   private readonly query: QueryBody<unknown, unknown, unknown>
   private readonly decode: (json: string) => Effect.Effect<unknown, StoreError>
   private readonly valueText: Encoder
   private readonly errorText: (error: unknown) => Effect.Effect<ResultText>
 
-  /** `hasEndUsers`: any result may be shared with one of them. */
+  /**
+   * If the server `hasEndUsers`, errors are redacted for everyone, because any result may be shared with an end user.
+   */
   constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
     this.label = `${tag}.live`
     this.name = query.name
@@ -73,11 +78,13 @@ export class ServedQuery {
   }
 
   /**
-   * Returns the body of a transaction that runs the query for a payload. The transaction neither waits nor fails with
-   * the query, so each outcome has a version and a read set. Only an outage fails it.
+   * Returns the body of a transaction that runs the query for a payload. If the query waits or fails, the body returns
+   * that as its `Outcome`. So the transaction succeeds, and each outcome has a version and a read set. Only a failure
+   * of the store fails it.
    */
   bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
-    // The Schema may have put the caller into the input. The body then asks for the caller, too, so nobody shares it.
+    // Decoding the payload may ask who the caller is, and put that into the input. The result is then personal. So in
+    // that case the body asks for the caller too, which keeps its runs from being shared.
     let isPersonal = false
     const decoded = noticingIdentity(this.decode(payload), () => (isPersonal = true))
     return Effect.map(decoded, (input) => {
@@ -90,7 +97,10 @@ export class ServedQuery {
     })
   }
 
-  /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
+  /**
+   * Encodes an outcome as the text for clients, and logs it if it is a defect. Returns `undefined` for a query that
+   * would wait. `earlier` is an earlier text of this query, whose unchanged items are reused.
+   */
   textOf(
     outcome: Outcome,
     earlier: ResultText | undefined,

@@ -32,24 +32,31 @@ import { errorMark, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
-/** A new subscriber gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
+/**
+ * If a query depends on the time, a new subscriber gets no result that is older than this, in milliseconds. Subscribers
+ * that arrive within that time still share one run.
+ */
 const maxAgeForNewSubscriberMillis = 1000
 
 /**
- * A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends.
- * Its next run then has twice the time that it has needed.
+ * A run that has been late for so many milliseconds is started again. Each restart doubles this limit, so a query that
+ * is merely slow ends eventually. Later runs get at least twice the time that the last one has taken.
  */
 export const firstRestartMillis = 30_000
 
-/** An outage restarts a query for each of its payloads. So each query warns only once in so many milliseconds. */
+/**
+ * Each query warns of restarts only once in so many milliseconds, because an outage restarts it for all its payloads.
+ */
 const warningPauseMillis = 600_000
 const quietUntilMillis = new WeakMap<object, number>()
 
-/** What a query gives at each version from `from` to `until`. */
+/** A result of a query, which is known to be right at each version from `from` to `until`. */
 export class Result {
   from: number
   until: number
-  /** The store's time as the run has read it, or -1. Entries expire without a commit. */
+  /**
+   * The store's time as the run has read it, or -1 if it has not. It matters because entries expire without a commit.
+   */
   readonly atMillis: number
   /** `undefined`: the query would wait. */
   readonly text: ResultText | undefined
@@ -57,7 +64,7 @@ export class Result {
   readonly bytes: number
   /** Whether a commit after `until` has changed what the run has read. */
   isOutdated = false
-  /** Has the read set. `undefined` if `until` can't rise any more. */
+  /** The run with its read set, which is needed to raise `until`. `undefined` if `until` can't rise any more. */
   run: QueryResult<unknown> | undefined
   /** Closed while the store is asked whether the result still holds. */
   asked: Latch.Latch | undefined
@@ -72,7 +79,9 @@ export class Result {
     this.bytes = run === undefined ? 0 : keptBytes(run)
   }
 
-  /** Without `millis`: by now. */
+  /**
+   * Whether something that the run has read has expired by the store's time `millis`, or by now if that is left out.
+   */
   hasExpired(millis = Number.MAX_VALUE): boolean {
     return this.run !== undefined && hasExpired(this.run, millis)
   }
@@ -84,7 +93,9 @@ export interface Follower {
   readonly withPermit: (label: string) => WithPermit
   /** Called when the query may have another result. */
   readonly wake: () => void
-  /** Called after each new result. The follower may leave then. */
+  /**
+   * Called after each new result, so that the follower can count its memory. If that is too much, the follower leaves.
+   */
   readonly keep: (query: SharedQuery) => void
 }
 
@@ -94,7 +105,10 @@ export interface Setting {
   readonly context: Context.Context<never>
   /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */
   readonly personal: Context.Context<never> | undefined
-  /** For the runs of several users. One of them must not be able to delay the others by filling its own lane. */
+  /**
+   * The lane for a run that serves several users. It is not that of one of them, who could otherwise delay the others
+   * by filling its own lane.
+   */
   readonly withCommonPermit: (label: string, query: object) => WithPermit
 }
 
@@ -108,13 +122,13 @@ export class SharedQuery {
   result: Result | undefined
   /** Whether a shared run has asked for the identity. It then has no results, and each subscriber must run it alone. */
   readsIdentity = false
-  /** What the body and the encoding see beside the context of the transaction. */
+  /** The context that tells the body and the encoding who the caller is. For a shared query it has no caller. */
   private readonly identity: Context.Context<never>
   /** Runs the query, and then waits until its result is outdated. */
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
   private inTime: Latch.Latch | undefined
-  /** Only during a run that waits. Makes it late, and then starts it again. */
+  /** Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends at once needs none. */
   private timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
   private endedMillis = 0
@@ -125,8 +139,8 @@ export class SharedQuery {
     this.key = key
     this.served = served
     this.setting = setting
-    // A shared run has no identity, so a body that asks for one dies. It may catch that defect, so only the flag
-    // counts.
+    // A shared run has no identity, so a body that asks for one dies. The body may catch that defect, so
+    // `readsIdentity` records it too.
     const abort = Effect.suspend(() => {
       this.readsIdentity = true
       return Effect.die("A shared query has no identity")
@@ -156,9 +170,9 @@ export class SharedQuery {
   }
 
   /**
-   * Called for a new subscriber. Outdates a result that is an error, or too old. The cause of an error may be outside
-   * of the store, and may have passed. Any query may have read `Date.now()` unnoticed. While one tab stays open, even a
-   * reload would never get another result.
+   * Called for a new subscriber. Marks the result as outdated if it is an error, or too old. An error may have had a
+   * cause outside of the store, which has passed since. And any query may have read `Date.now()` without Weft noticing.
+   * Without this, even a reload of the page would not run the query again while another tab still follows it.
    */
   forgetIfInDoubt(): void {
     const { result } = this
@@ -169,9 +183,10 @@ export class SharedQuery {
   }
 
   /**
-   * Finds out whether a result of this query holds at a later version and time. Returns the wait for the store's response,
-   * or `undefined` if this process knows the answer. All subscribers share one question. The store answers only for its present
-   * version, so `from` may rise beyond `version`.
+   * Finds out whether a result of this query still holds at a later version and time, and updates the result. If this
+   * process can tell, it returns `undefined`. Otherwise it asks the store, once for all subscribers, and returns the
+   * wait for the response. The store answers only for its present version, so `result.from` may then rise beyond
+   * `version`.
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
     if (result.hasExpired(millis)) return void this.outdate(result)
@@ -210,7 +225,7 @@ export class SharedQuery {
 
   /** Called when the last subscriber has left. */
   close(): void {
-    // A subscriber may still wait for thousands of other queries, and hold this one meanwhile.
+    // Free the result now. A subscriber that is waiting for thousands of other queries may still refer to this object.
     this.result = undefined
     this.fiber?.interruptUnsafe()
     this.timer?.interruptUnsafe()
@@ -261,7 +276,7 @@ export class SharedQuery {
       const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)
       return Effect.flatMap(this.textOf(outcome), (text) => {
         this.timer?.interruptUnsafe()
-        // The subscribers of an equal text keep sharing their patches.
+        // If the text is unchanged, keep the earlier object, so that its subscribers keep sharing its cached patches.
         const earlier = this.result?.text
         const result = new Result(
           text?.equals(earlier) === true ? earlier : text,
@@ -274,14 +289,17 @@ export class SharedQuery {
         this.tookMillis = this.endedMillis - beganMillis
         this.inTime = undefined
         for (const follower of this.followers) follower.keep(this)
+        // If the latch was open already, the run was late, and the subscribers have stopped waiting for it.
         if (!inTime.openUnsafe()) this.wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
-        // If the wait fails, the next run shows whether that lasts.
+        // If waiting for a change fails, run the query again after a pause. That run shows whether the failure lasts.
         const changed = Effect.catch(untilOutdated(run), () => Effect.sleep(maxHoldMillis))
         return Effect.map(changed, () => this.outdate(result))
       })
     })
-    // A run in memory ends before the fork returns, and its subscribers may have begun the next one by then.
+    // The fiber stores itself in `this.fiber`. On a store in memory, the run can end before `fork` returns, and a
+    // subscriber may have started the next run by then. An assignment after `fork` would overwrite the fiber of that
+    // one.
     const fiber = this.fork(
       Effect.withFiber((own) => {
         this.fiber = own
@@ -289,7 +307,8 @@ export class SharedQuery {
       })
     )
     if (this.inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
-    // A request to another service may never get a response. No commit and no new subscriber would end that run.
+    // A run may hang, for example in a request to another service. Neither a commit nor a new subscriber would end it,
+    // so a timer restarts it.
     const warn = Effect.suspend(() => this.warnOfRestart(restartMillis))
     const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.start(2 * restartMillis))
     this.timer = this.fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))

@@ -7,8 +7,8 @@
  * follows that step, too, as a query of its own. For each frame, `agreement.ts` finds one version at which all results
  * hold. A run is *late* if it takes too long for the frame, which then goes without it.
  *
- * While the client owes an acknowledgement, its subscriber makes no frames. It then holds one text for each query,
- * however much the store changes.
+ * While the client has not acknowledged earlier frames, its subscriber makes no new ones. So for a slow client it holds
+ * only one text for each query, however much the store changes.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -39,7 +39,10 @@ import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
 
 type Body = Effect.Effect<Outcome, StoreError, any>
 
-/** For whom a query runs. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`. */
+/**
+ * How a query runs. `shared`: once for all its subscribers. `personal`: for one subscriber, because it asks who the
+ * caller is. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`.
+ */
 type Way = "shared" | "personal" | "withAuthorize"
 
 /** What a subscriber needs of its server and its connection. */
@@ -53,13 +56,19 @@ export interface Surroundings {
     wanted: Wanted,
     follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   ) => Fiber.Fiber<never, StoreError>
-  /** Returns the query with a key. `isPersonal`: it is to run for this subscriber alone. */
+  /**
+   * Adds a follower to the query with this key, and creates that query if there is none. With `isPersonal`, the query
+   * runs for this subscriber alone.
+   */
   readonly join: (follower: Follower, key: string, served: ServedQuery, body: Body, isPersonal: boolean) => SharedQuery
   readonly leave: (follower: Follower, query: SharedQuery) => void
   readonly runJointly: (queries: ReadonlyArray<SharedQuery>) => Effect.Effect<ReadonlyArray<Result> | undefined>
   /** Returns the check of the right to a query, or `undefined` if the user has it for the whole connection. */
   readonly checkOf: (served: ServedQuery) => Effect.Effect<void, StoreError> | undefined
-  /** Returns the present version of the store. `isAfterOthers`: with the commits of other servers, even if reads lag. */
+  /**
+   * Returns the present version of the store. With `isAfterOthers`, that version includes all commits made through
+   * other servers, even if the reads of this one lag.
+   */
   readonly present: (minVersion: number, isAfterOthers: boolean) => Effect.Effect<number, StoreError>
 }
 
@@ -75,22 +84,25 @@ class Subscription implements Follower {
   query: SharedQuery | undefined
   /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
-  /** Sets `query` and `way`. */
+  /** Leaves the present `query`, and follows one that runs in the given way. */
   join: ((way: Way) => void) | undefined
   way: Way = "shared"
-  /** The version of the last result of `query`, if that was older than the result of `authorization`. */
+  /**
+   * The version of the last result of `query`, if that result was too old to be covered by `authorization` (`nextWay`).
+   */
   private missedVersion: number | undefined
   refusal: StoreError | undefined
-  /** What the client has, and whether it takes that for the result at the version of its last frame. */
+  /** The result that the client has. */
   text: ResultText | undefined
+  /** Whether the client was told that `text` holds at the version of its last frame. */
   isCurrent: boolean | undefined
   /** The client must not get a result that is older. */
   minVersion: number | undefined
-  /** Whether it is the progress of the client's mutations. */
+  /** Whether this is the built-in query by which a page follows its mutations (`progressQuery`). */
   isProgress = false
   /** Tells whether the client has a text from an earlier stream. */
   isKnown: ((text: ResultText) => boolean) | undefined
-  /** Asks for its admission. `undefined` once it has. */
+  /** Starts the admission of the subscription. `undefined` once it was called. */
   start: (() => void) | undefined
   readonly kept: KeptResult
   readonly keep: Follower["keep"]
@@ -121,12 +133,15 @@ class Subscription implements Follower {
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  /** Whether the newest result of `authorization` admits the subscriber. It may be behind. */
+  /** Whether the newest result of `authorization` admits the subscriber. That result may be older than the frame. */
   isAuthorized({ results }: Agreement): boolean {
     return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
   }
 
-  /** The result of a late run may be from before the subscriber was admitted. */
+  /**
+   * Whether the result of the query is from before the versions at which `authorization` is known to hold. That can
+   * happen with a late run, and the subscriber may not have had the right to that data.
+   */
   private isTooOld({ results }: Agreement): boolean {
     if (this.way === "withAuthorize") return false
     return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
@@ -135,8 +150,8 @@ class Subscription implements Follower {
   /**
    * Returns how the query must run from now on, if that changes.
    *
-   * What `authorize` reads may change during each run of a slow query. The subscriber would then never get a result. So after
-   * two such runs in a row, one transaction runs both.
+   * What `authorize` reads may change during every run of a slow query. Each result would then be too old (`isTooOld`),
+   * and the subscriber would never get one. So after two such runs in a row, one transaction runs both.
    */
   nextWay(agreement: Agreement): Way | undefined {
     const { query } = this
@@ -149,7 +164,7 @@ class Subscription implements Follower {
     return (this.missedVersion ?? -1) > (before ?? Number.POSITIVE_INFINITY) ? "withAuthorize" : undefined
   }
 
-  /** Whether the result of a run with `authorize` is outdated. The next run is shared again. */
+  /** Whether a `withAuthorize` result has become outdated. The subscription then goes back to the shared query. */
   mayShareAgain({ behind }: Agreement): boolean {
     return this.way === "withAuthorize" && behind.includes(this.query!)
   }
@@ -162,6 +177,7 @@ class Subscription implements Follower {
     return this.isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
   }
 
+  /** Returns the update of this query for the frame of an agreement, if the client needs one. */
   updateBy(agreement: Agreement): Update | undefined {
     if (this.query === undefined && this.authorization === undefined) return undefined
     const { behind, results, version } = agreement
@@ -176,7 +192,7 @@ class Subscription implements Follower {
   }
 }
 
-/** What a call takes in memory until a frame has reported it. */
+/** The bytes that an entry of `answered` takes in memory. */
 const reportBytes = 32
 
 export class Subscriber {
@@ -186,21 +202,25 @@ export class Subscriber {
   private readonly isDue = Latch.makeUnsafe(true)
   private version = -1
   private readonly clientVersion: number
-  /** Whether the next frame must be at the store's present version. A shared result may not have heard of a commit yet. */
+  /**
+   * Whether the next frame must be at the store's present version. Otherwise it could consist of shared results that
+   * have not heard of the latest commits yet.
+   */
   private needsPresent = false
+  /** Whether the client has named writes that another server may have committed (`Surroundings.present`). */
   private isAfterOthers = false
   /** The writes of the client that the next frame reports. */
   private readonly answered: Array<number> = []
   private failure: StoreError | undefined
   private readonly name: string
   private readonly memory: ReturnType<Surroundings["accountOf"]>
-  /** How many calls of `answered` count in the account of the connection's memory. */
+  /** How many entries of `answered` are counted in the connection's memory account at the moment. */
   private backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
     this.around = around
     this.name = opening.name
-    // The server may close the account for its memory in the middle of a frame, so end the stream only after that step.
+    // The account may be evicted in the middle of making a frame. The microtask ends the stream only after that step.
     this.memory = around.accountOf(() => queueMicrotask(() => this.end(evicted(this.memory.account))))
     this.clientVersion = opening.minVersion
     this.change({ ...opening, removed: [] })
@@ -241,7 +261,8 @@ export class Subscriber {
     for (const id of removed) this.remove(id)
     if (this.subscriptions.size + added.length > maxLiveQueries) this.end(tooManyQueries())
     if (this.failure !== undefined) return
-    // One frame must answer the whole change, and a frame can begin as soon as anything wakes this subscriber.
+    // Add all subscriptions before starting any. Starting one can wake this subscriber, and the frame that then begins
+    // must cover the whole change.
     const news = added.flatMap((wanted) => (this.subscriptions.has(wanted.id) ? [] : [this.add(wanted)]))
     this.answered.push(...answered)
     this.isAfterOthers ||= answered.length > 0
@@ -343,7 +364,10 @@ export class Subscriber {
     this.wake()
   }
 
-  /** Waits for frames, and returns the first one that `push` does not take. */
+  /**
+   * Makes frames, and offers each to `push`, which sends it directly if it can. Returns the first one that `push`
+   * declines.
+   */
   next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
     return Effect.gen({ self: this }, function* () {
       while (true) {
@@ -398,7 +422,10 @@ export class Subscriber {
     return Effect.map(present, (version) => void (this.version = Math.max(this.version, version)))
   }
 
-  /** The user may have lost a right with the commit that has changed a result. So the check follows the run. */
+  /**
+   * Returns the checks of the rights for all results that have changed. They run after the queries, because the commit
+   * that has changed a result may also have taken the user's right.
+   */
   private checksOf(
     subscriptions: ReadonlyArray<Subscription>,
     agreement: Agreement
@@ -418,15 +445,15 @@ export class Subscriber {
 }
 
 /**
- * If `authorize` refuses, the query has no result, as if it waited. The subscriber gets the refusal from its
- * `authorization`.
+ * Runs `body` only if `authorize` succeeds. Otherwise the query has no result, as if it waited, and the subscriber gets
+ * the error from its separate `authorization` query.
  */
 const ifAuthorized = (authorize: Body, body: Body): Body =>
   Effect.flatMap(authorize, (outcome) =>
     Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
   )
 
-/** Returns whether a subscription has got another query. */
+/** Moves each subscription to the way in which it must run next (`nextWay`). Returns whether any has moved. */
 const joinAsNeeded = (subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): boolean => {
   let hasJoined = false
   for (const subscription of subscriptions) {
@@ -454,8 +481,9 @@ function* startInPortions(subscriptions: ReadonlyArray<Subscription>): Effect.fn
 }
 
 /**
- * A frame may end a mutation while a late run from before it is still going. Its result would undo the edit on the page.
- * So a client that shows a result then gets no other one that is older than this frame.
+ * When a frame tells the page that a mutation has ended, the page drops its optimistic update. A late run that began
+ * before the mutation may still be going, and its result would then undo the edit on the page. So from such a frame on,
+ * a client that has a result of a query gets no other one that is older than this frame.
  */
 const withholdOlderResults = (
   subscriptions: ReadonlyArray<Subscription>,

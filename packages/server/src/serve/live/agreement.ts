@@ -4,7 +4,8 @@
  *
  * 1. Take the newest results, and extend the older ones to the version of the newest.
  * 2. Run those again that don't hold there.
- * 3. Beside busy writers, step 2 might never end. So run the queries that keep changing together, in one transaction.
+ * 3. With busy writers, step 2 might never end. So take the queries that keep changing, and run them all in one
+ * transaction.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -21,13 +22,19 @@ export interface Agreement {
   readonly results: ReadonlyMap<SharedQuery, Result>
   /** The queries whose results don't hold at `version`. */
   readonly behind: ReadonlyArray<SharedQuery>
-  /** Whether some query is outdated and not running, so it won't tell when its result changes again. */
+  /**
+   * Whether the subscriber must make another frame without being woken. A query whose own result is outdated, and that
+   * is not running, does not watch the store, and so would not wake it.
+   */
   readonly isOutdated: boolean
 }
 
 type Results = ReadonlyArray<Result>
 
-/** The transactions that run several queries at the moment. Subscribers with the same busy queries share one. */
+/**
+ * Runs several queries in one transaction (step 3). Subscribers that ask for the same queries at the same time share
+ * it.
+ */
 export class JointRuns {
   private readonly running = new Map<string, Fiber.Fiber<Results | undefined>>()
 
@@ -55,10 +62,15 @@ export class JointRuns {
 
 const byKey = (a: SharedQuery, b: SharedQuery): number => (a.key < b.key ? -1 : 1)
 
-/** Rounds beyond one for each query. Only a store whose version goes back needs them all. */
+/**
+ * `agree` needs at most one round for each query, plus so many. It uses them all only if the store's version goes back.
+ */
 const spareRounds = 8
 
-/** Begins all waits before the first one, so that their reads travel together. */
+/**
+ * Calls `begin` for all queries, and returns their waits. Nothing is awaited before all have begun, so that their reads
+ * go to the store together.
+ */
 const waitsOf = (queries: Iterable<SharedQuery>, begin: (query: SharedQuery) => Effect.Effect<void> | undefined) => {
   const waits: Array<Effect.Effect<void>> = []
   for (const query of queries) {
@@ -109,7 +121,8 @@ export function* agree(
     }
     moveToNewest()
     const wanted = version
-    // A question that another subscriber has asked earlier may get an older version. The second one can't.
+    // Try twice. The first `extend` may join a request to the store that another subscriber has sent earlier, and get a
+    // version that is too old. The second one is sent after this round has begun.
     for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
       const extend = (query: SharedQuery) =>
         isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined
@@ -121,8 +134,9 @@ export function* agree(
       const isOutdated = hasFailed || busy.some(({ result }) => result?.isOutdated !== false)
       return { version, results, behind, isOutdated }
     }
-    // The store confirms a result only for its present version, which may be beyond `wanted`. Such a result would leave
-    // the others behind again in the next round, so its query runs with them.
+    // The store confirms a result only for its present version, which may be beyond `wanted`. Such a result raises
+    // `version`, and would do so again in the next round, leaving the others behind each time. So its query also counts
+    // as missing, and runs again with them.
     missing = all.filter(
       (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)
     )

@@ -17,7 +17,10 @@ import type { Latch, LockHandlers, Named, Served, SynchronizerHandlers } from ".
 import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
 import { grantOf } from "./requestHandlers.ts"
 
-/** A member, and the tools that the server defines as members of their own in the same store. */
+/**
+ * One coordination member of the server's record. `tool` is set if the member is a single tool, and otherwise it offers
+ * tools of any name. `defined` are all single tools that the record has in the same store.
+ */
 interface Described extends CoordinationDescription {
   readonly defined: ReadonlyArray<Tool>
 }
@@ -42,7 +45,8 @@ const callsOf =
         return Effect.fail(invalidInput(message))
       }
       try {
-        // A member that offers all tools must not let a client redefine one of the server's.
+        // If the server defines a tool with this name, its definition counts, also when the call comes through a member
+        // that offers all tools. A client must not be able to redefine it, for example with more permits.
         return use(tool ?? defined.find(isOwn))
       } catch (cause) {
         // A client checks the numbers of its tools itself, but a server can't rely on that.
@@ -95,7 +99,7 @@ const untilQuestion = <A>(
     first ??= question
     Deferred.doneUnsafe(asked, Effect.void)
   })
-  // The question comes within an operation, which must not be interrupted.
+  // `ask` is called in the middle of a synchronous operation, which must not be interrupted. So yield first.
   const stopped = Effect.andThen(Effect.andThen(Deferred.await(asked), Effect.yieldNow), Effect.interrupt)
   return Effect.flatMap(Effect.exit(Effect.raceFirst(decided, stopped)), (exit): Served<Result.Result<A, Question>> =>
     first === undefined ? Effect.map(exit, Result.succeed) : Effect.succeed(Result.fail(first))
@@ -129,7 +133,8 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
           .lead((term) => Effect.map(ClientLocks.grant, (grant) => ({ ...grant, term })), options)
         const lead = Effect.asSome(ClientLocks.request(store, electionTree, p, elected))
         if (!p.ifFree) return lead
-        // With the same id, the second request finds the lock of the first.
+        // `lead` has no `ifFree`. So first take the election's lock if it is free. `lead` has the same request id, and
+        // so finds that lock as its own.
         const free = grantOf(store, electionTree, p, elections.request({ write: [[p.name]] }, options))
         return Effect.flatMap(free, (found) => (Option.isNone(found) ? Effect.succeedNone : lead))
       }),

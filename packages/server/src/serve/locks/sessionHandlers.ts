@@ -34,8 +34,9 @@ export type Stores = ReadonlyMap<string, StoreKey<any>>
 const actionsPerRead = 1024
 
 /**
- * Returns the id of a session in the store. Others see it, for example as the worker of a job. Callers without a token
- * are all the same user, and could end a session whose name they know. So the id has only the hash of the name.
+ * Returns the id that a session has in the store, from the secret name that its client has chosen. Others can see the
+ * id, for example as the worker of a job. It has only the hash of the name, because whoever knows the name and is the
+ * same user could end the session, and all callers without a token are the same user.
  */
 export const sessionId = (user: string | undefined, name: string): string => heldFor(user, digest(name))
 
@@ -55,8 +56,9 @@ const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void,
   })
 
 /**
- * Ends a session that holds something to which its user has lost the right. `superviseUsers` is faster, but only a store
- * server has it, only for its own store, and a request in flight can overtake it.
+ * Ends a session that holds something to which its user has lost the right. Each renewal runs this. `superviseUsers`
+ * does the same sooner, but is not enough: only a `StoreServer` runs it, only for its own store, and it can miss a
+ * request that is in flight.
  */
 const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: string) {
   const caller = yield* currentCaller
@@ -73,7 +75,9 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
   }
 })
 
-/** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
+/**
+ * The operations on the calling user's sessions in a store. A user who has lost all rights can no longer renew them.
+ */
 export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => ({
   identity: Effect.flatMap(Effect.all([store, currentCaller]), ([{ engine }, caller]) =>
     StoreCheck.of(engine.backend).identify(headers, caller._tag === "EndUser" ? "endUser" : "typed")
@@ -108,7 +112,10 @@ const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Con
   return Effect.map(currentCaller, ({ user }) => ClientSessions.contextOf(store, sessionId(user, name.session)))
 }
 
-/** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
+/**
+ * Runs a call under the client's locks that the header `text` names. Each transaction of the call then checks that
+ * these are still held, as it would for a lock of this process. Fails with `FenceLost` if one is not.
+ */
 const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<A, E, R>) =>
   Effect.withFiber((fiber): Effect.Effect<A, E | FenceLost | StoreError, R> => {
     const names = Option.getOrUndefined(decodeFences(text))
@@ -122,6 +129,7 @@ const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<
     }))
     const outdated = fences.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
     if (outdated >= 0) return Effect.fail(new FenceLost({ index: outdated }))
+    // A transaction that finds a lock lost calls `markLost`, and interrupts itself.
     return Effect.catchCause(
       Effect.provideService(call, Fences, fences),
       (cause): Effect.Effect<A, E | FenceLost | StoreError> =>

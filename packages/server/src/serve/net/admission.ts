@@ -42,8 +42,9 @@ export interface Options {
    */
   readonly unauthenticated: Unauthenticated
   /**
-   * Returns who a client is, or why it may not connect. `knowsToken` tells whether the client knows the token that it is
-   * given. It is `undefined` if the client has no token. `waitFor` keeps the client waiting for a check of any length.
+   * Returns who a client is, or why it may not connect. `knowsToken` tests whether the client has the token with a
+   * given hash, and is `undefined` if the client has no token. Wrap a slow check in `waitFor`, which tells the client
+   * to keep waiting, and lifts `handshakeMillis`.
    */
   readonly identify: (
     socket: net.Socket,
@@ -105,7 +106,10 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
   )
 }
 
-/** How often a client hears that its login waits. After `failoverMillis` of silence, it would try a second connection. */
+/**
+ * How often the server tells a client that its login is still being checked. After `failoverMillis` of silence, the
+ * client would open a second connection.
+ */
 const noticeMillis = 0.75 * timeoutsOf().failoverMillis
 
 /** Returns a function that does the handshake of a connection, and gives it a slot. */
@@ -157,7 +161,8 @@ export const admitClients = (
               onFailure: (reason) => {
                 // `unauthenticated` has closed it, and has reported why.
                 if (unauthenticated.hasClosed(socket)) return Effect.void
-                // The client has left, as a page does at a login. The server has refused nothing.
+                // The client has left by itself, as when a page navigates away to log in. That is no refusal, so log
+                // nothing.
                 if (reason._tag === "Unavailable" && reason.code === "HandshakeEnded")
                   return Effect.sync(() => void socket.destroy())
                 const who = socket.remoteAddress ?? "a client that has left"
@@ -169,7 +174,7 @@ export const admitClients = (
                   message: reason.message
                 })
               },
-              // Clients may leave at any time, or be killed.
+              // Serves an admitted client until it leaves, which it may do at any time.
               onSuccess: (caller) => {
                 const pace = measuredPace(Context.get(context, Clock.Clock))
                 const services = contextOf(caller).pipe(Context.add(Caller, caller), Context.add(ChunkPace, pace))
@@ -181,7 +186,8 @@ export const admitClients = (
                 return handler(intake === undefined ? limited : readingWithPermits(limited, intake)).pipe(
                   (served) => untilExpiry(caller, socket, served),
                   Effect.provideContext(services.pipe(Context.add(UntilRead, untilRead), Context.add(Intake, intake))),
-                  // Effect's RPC server reports a connection that was reset as a defect. `Intake` interrupts one that has ended.
+                  // A client that disconnects is no error. Effect's RPC server reports a reset connection as a defect,
+                  // and `Intake` interrupts a connection that has ended.
                   Effect.catchCauseIf(
                     (cause) => Socket.isSocketError(Cause.squash(cause)) || Cause.hasInterruptsOnly(cause),
                     () => Effect.void

@@ -18,7 +18,7 @@ import { layerJsonLines } from "../../protocol/connection/webSocketFrames.ts"
 import { layerSerialization } from "../../protocol/store/StoreRpcs.ts"
 import type { MessageStream } from "./webSockets.ts"
 
-/** A connection, and its bytes at the last look. */
+/** A connection, and how many bytes it had read and written at the last periodic check. */
 interface Counted {
   readonly socket: net.Socket
   readonly stream: Duplex
@@ -26,7 +26,10 @@ interface Counted {
   written: number
 }
 
-/** Tells each WebSocket when the store is lost, and when it is back. An idle page would take its results for live ones. */
+/**
+ * Returns a function that tells each WebSocket when the server has lost its store, and when the store is back.
+ * Otherwise an idle page would go on showing its results as current.
+ */
 const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
   const lost = yield* frameOf({ ...constPing, hasLostStore: true }, layerJsonLines)
   const back = yield* frameOf({ ...constPing, hasLostStore: false }, layerJsonLines)
@@ -45,18 +48,25 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
 })
 
 /**
- * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
- * things, such as results from memory, it adds a ping of its own, which tells the client not to count them.
+ * Starts a periodic check of all connections, and returns the function that wraps each new connection.
  *
- * Otherwise it answers all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the
- * socket, or the WebSocket on it.
+ * Normally, the check sends a pong on each connection that has received bytes and sent none. It does not wait for a
+ * ping, because that may be stuck behind a long message for minutes.
+ *
+ * While the store is late, a connection answers no pings. If it still sends other things, such as results from memory,
+ * the server adds a ping of its own. That tells the client not to take these for signs of life.
+ *
+ * `stream` is the `socket` itself for TCP, or else the WebSocket on top of it.
  */
 export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) {
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
   const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
   const all = new Set<Counted>()
-  /** All but the WebSockets on which nothing has arrived. A look at 1,000 idle pages would take 10 ms of each second. */
+  /**
+   * The connections that the next check looks at: all but the WebSockets on which nothing has arrived. Checking 1,000
+   * idle pages would take 10 ms of each second.
+   */
   const watched = new Set<Counted>()
   const notify = yield* notifying(all)
   const acknowledge = Effect.sync(() => {
@@ -78,7 +88,8 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
     state().isLate === true
-  // Each idle page pings. With many pages, the way through `effect/rpc` would be most of the work.
+  // Answers the pings of pages directly. Each idle page pings, and with many pages, passing these through `effect/rpc`
+  // would be most of the server's work.
   const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
   const respondAtOnce = (message: Buffer) =>
     jsonPing.equals(message) && state().isLate !== true ? response : undefined

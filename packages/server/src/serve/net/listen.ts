@@ -37,16 +37,21 @@ export interface ListenOptions extends CredentialOptions, ConnectionLimits {
 }
 
 export interface LoginOptions<R = unknown> {
-  /** Lets the end users of your application connect by WebSockets. A client without a token of the server is never more. */
+  /**
+   * Lets the end users of your application connect by WebSockets. A client that has none of the server's own tokens is
+   * always an end user, never a user or an administrator.
+   */
   readonly login?: AnyLogin<R> | undefined
   /** Most bytes of one call of an end user, as JSON. A longer one fails with `LimitExceeded`. Default 1 MiB. */
   readonly maxRequestBytes?: number | undefined
-  /** Runs of `authenticate` at once. Other clients wait in a queue, however long that takes. Default 32. */
+  /**
+   * How many runs of `authenticate` may overlap. Other clients wait in a queue, however long that takes. Default 32.
+   */
   readonly maxLogins?: number | undefined
 }
 
 interface Options extends ListenOptions, LoginOptions, MemoryLimits {
-  /** Has the connections in place of a port (`mount.ts`). */
+  /** If set, the connections come from here, and no port is opened (`mount.ts`). */
   readonly mount?: SocketServer.SocketServer["Service"] | undefined
   readonly port: number
   readonly rawStore?: boolean | undefined
@@ -55,7 +60,7 @@ interface Options extends ListenOptions, LoginOptions, MemoryLimits {
   readonly watchSocket?: WatchSocket | undefined
 }
 
-/** Each open page of an application has a connection. */
+/** The default of `maxConnections` with a login. It is high, because each open page has a connection. */
 const maxConnectionsWithLogin = 10_000
 
 /** Opens a port. A simulation replaces it. Each handler must get its connection as `NodeSocket.NetSocket`, too. */
@@ -90,8 +95,8 @@ export const listen = Effect.fnUntraced(function* (
       unavailable(portProblem("server", host, port, cause), { cause })
     ))
   const refused = refusals()
-  // The handshake has the same time limit, and tells a client why it has to leave. This limit only closes the socket,
-  // so it comes a second later.
+  // The handshake enforces `handshakeMillis` itself, and tells the client why it is refused. `unauthenticated` only
+  // closes the socket, so it gets a second more.
   const unauthenticated = yield* unauthenticatedOf({ maxConnections, handshakeMillis: handshakeMillis + 1000 }, refused)
   const bounded = SocketServer.SocketServer.of({
     address: plain.address,
@@ -104,7 +109,8 @@ export const listen = Effect.fnUntraced(function* (
       )
   })
   const secured = terminator?.secure(bounded, refused) ?? bounded
-  // A browser sends its cookies also if the page of another site opens the WebSocket.
+  // A browser sends its cookies even if a page of another site opens the WebSocket. So where cookies may count, only
+  // pages of the same site may connect.
   const defaultOrigins = (login ?? mount) !== undefined ? "same" : authenticator.needsToken ? "all" : "loopback"
   const memory = new Memory(options)
   const webSockets = options.webSockets && ({ ...options.webSockets, defaultOrigins, memory, refused } as const)

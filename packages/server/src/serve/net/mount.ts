@@ -25,7 +25,10 @@ import { PendingUpgrade } from "./webSockets.ts"
 /** Takes over a socket whose request asks for an upgrade. `head`: the bytes that have come after the request. */
 type Accept = (request: IncomingMessage, socket: Duplex, head: Buffer) => void
 
-/** Returns a server without a port, and what gives it connections once it runs. */
+/**
+ * Returns a server without a port. `accepting` waits until it runs, and returns the function that hands it a
+ * connection.
+ */
 export const makeMount = (path: string): { server: SocketServer["Service"]; accepting: Effect.Effect<Accept> } => {
   const running = Deferred.makeUnsafe<Accept>()
   const server = SocketServer.of({
@@ -34,7 +37,8 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
       Effect.gen(function* () {
         const fork = yield* FiberSet.makeRuntime<R, unknown, never>()
         yield* Deferred.succeed<Accept, never>(running, (request, given, head) => {
-          // An HTTP server of Node has the sockets of `net` or `tls`. It has stopped listening for their errors.
+          // The cast is safe, because Node's HTTP server has sockets of `net` or `tls`. After an upgrade it no longer
+          // listens for their errors, and an error without a listener would end the process.
           const socket = (given as net.Socket).on("error", () => {}).setKeepAlive(true, keepAliveMillis)
           const served = Effect.flatMap(NodeSocket.fromDuplex(Effect.succeed(socket)), handler).pipe(
             Effect.provideService(NodeSocket.NetSocket, socket),
@@ -68,8 +72,9 @@ const isUnwanted = (server: HttpServer, request: IncomingMessage): boolean =>
   server.listeners("upgrade").every((each) => paths.has(each) && !isWebSocketAt(paths.get(each), request))
 
 /**
- * Java and curl offer HTTP/2 by an upgrade. Once anything listens for upgrades, Node no longer gives such requests to the
- * application. This gives them back until the scope ends.
+ * Makes sure that upgrade requests which no mount wants still reach the application, until the scope ends. Java and
+ * curl send such requests to offer HTTP/2. As soon as anything listens for upgrades, Node would stop treating them as
+ * ordinary requests.
  */
 const leaveOtherUpgrades = (server: HttpServer) =>
   Effect.suspend(() => {
@@ -92,7 +97,8 @@ export const onUpgrades = (
 ): Effect.Effect<void, never, Scope.Scope> => {
   const listener: Accept = (request, socket, head) => {
     if (isWebSocketAt(path, request)) return accept(request, socket, head)
-    // An older Node leaves each upgrade to the listeners. If none of them answers, the socket would stay open for ever.
+    // A Node without `shouldUpgradeCallback` passes every upgrade to the listeners. If none of them answered, the
+    // socket would stay open for ever. So the first listener refuses a request that no mount wants.
     if (server.listeners("upgrade")[0] === listener && isUnwanted(server, request))
       socket.on("error", () => {}).end("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n", () => socket.destroy())
   }
@@ -111,8 +117,9 @@ const notUpgraded = HttpServerResponse.text("This path takes only WebSockets, on
 })
 
 /**
- * Returns the handler of a route of Effect's router. `request.upgrade` would hide the socket, which the limits and the signs
- * of life need. So this takes the socket, and ends only when that has closed. The router then writes nothing to it.
+ * Returns the handler of a route of Effect's router. It does not use `request.upgrade`, because that hides the socket,
+ * which the limits and the keep-alives need. It takes over the socket instead, and returns only when that has closed,
+ * so the router never writes a response to it.
  */
 export const routeOf = (accept: Accept) =>
   Effect.flatMap(HttpServerRequest, ({ source }) => {
@@ -124,7 +131,7 @@ export const routeOf = (accept: Accept) =>
       const closed = () => resume(Effect.succeed(HttpServerResponse.empty({ status: 101 })))
       if (socket.destroyed) return closed()
       socket.once("close", closed)
-      // A client sends nothing between its request and the response.
+      // `head` is empty, because a client sends nothing between its request and the response.
       accept(request, socket, Buffer.alloc(0))
       return Effect.sync(() => void socket.destroy())
     })

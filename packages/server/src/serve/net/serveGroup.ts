@@ -25,7 +25,10 @@ type Handler = (socket: Socket.Socket) => Effect.Effect<unknown, unknown, any>
 /** What a call and a stream take in memory beside their request. */
 const [callBytes, streamBytes] = [8 * 1024, 32 * 1024]
 
-/** Counts each request of a WebSocket until it ends, wherever it waits. A character may take two bytes. */
+/**
+ * Counts the memory of each request of a WebSocket in the connection's account, until the request ends. The payload
+ * counts twice, because a character may take two bytes.
+ */
 const counting =
   ({ requests }: RpcGroup.RpcGroup<any>) =>
   <A, E, R>(call: Effect.Effect<A, E, R>, request: { readonly tag: string }): Effect.Effect<A, E, R> => {
@@ -37,7 +40,10 @@ const counting =
 /** How long a shutdown waits for the calls that it has interrupted, in milliseconds. */
 export const shutdownGraceMillis = 10_000
 
-/** `RpcServer` waits for its calls without a limit. One that hangs where it can't be interrupted would block the shutdown. */
+/**
+ * Closes the scope of the calls, but waits at most `shutdownGraceMillis`. `RpcServer` waits for its calls without a
+ * limit, so one that hangs where it can't be interrupted would block the shutdown.
+ */
 const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) =>
   Effect.flatMap(
     Effect.forkDetach(Scope.close(calls, exit), { startImmediately: true, uninterruptible: true }),
@@ -52,8 +58,9 @@ const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) 
   )
 
 /**
- * `effect/rpc` logs an error for each message that it can't parse, so any visitor could fill the log. It answers an unknown
- * message with a defect, too, but logs nothing. A message that is too long must still close its connection.
+ * Turns a message that can't be parsed into one with an unknown tag. `effect/rpc` answers both with a defect, but it
+ * logs an error only for the first, so any visitor could fill the log. A message that is too long still throws, which
+ * closes its connection.
  */
 const withoutParseErrors = (serialization: RpcSerialization["Service"]): RpcSerialization["Service"] => ({
   ...serialization,
@@ -87,7 +94,8 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   }
 ) {
   const calls = yield* Effect.acquireRelease(Scope.make("parallel"), closeInTime)
-  // An `RpcServer` has one format. Each gets the connections in its own.
+  // An `RpcServer` has only one format, so this starts two. Each gets a fake `SocketServer`, which only captures the
+  // function that handles a connection. The real server below passes each connection to the right one.
   const start = Effect.fnUntraced(function* (
     serialization: Layer.Layer<RpcSerialization>,
     onRequest?: ReturnType<typeof counting>
@@ -101,7 +109,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       Layer.provide(Layer.effect(RpcSerialization, Effect.map(RpcSerialization, withoutParseErrors)), serialization),
       Layer.succeed(SocketServer, part)
     ])
-    // `RpcServer.layer` does not take `onRequest`.
+    // This uses `RpcServer.make`, because `RpcServer.layer` does not take `onRequest`.
     const made = RpcServer.make(group, { ...options, onRequest })
     const running = Layer.effectDiscard(
       Effect.forkScoped(Effect.updateService(made, RpcServer.Protocol, options.wrapProtocol))

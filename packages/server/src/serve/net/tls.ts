@@ -1,4 +1,6 @@
-/** Adds TLS to the connections of a server. Its certificates can change while it runs, which `makeTls` of Effect lacks. */
+/**
+ * Adds TLS to the connections of a server. Unlike with Effect's `makeTls`, the certificates can change while it runs.
+ */
 import type * as net from "node:net"
 import * as tls from "node:tls"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
@@ -34,7 +36,7 @@ const endsOf = ({ localAddress, remoteAddress, remotePort }: net.Socket) =>
 export class TlsTerminator {
   /** This server does not listen on a port. `secure` hands it the connections of a plain server. */
   readonly #server: tls.Server
-  /** What waits for the end of each handshake. */
+  /** The callbacks that wait for the end of each TLS handshake, by the `endsOf` its connection. */
   readonly #handshakes = new Map<string, (result: tls.TLSSocket | string) => void>()
   readonly #sockets = new Set<net.Socket>()
   readonly #trusted = new WeakSet<net.Socket>()
@@ -43,7 +45,8 @@ export class TlsTerminator {
   /** Throws if Node can't use the certificates. */
   constructor(certificates: ServerCertificates, handshakeTimeout: number) {
     this.#ca = certificates.ca
-    // `refusalOf` refuses instead of Node, which would not say why.
+    // Node would drop an untrusted client without telling it why. So Node lets all in, and `refusalOf` refuses them
+    // later.
     this.#server = tls.createServer({ ...tlsOptionsOf(certificates), handshakeTimeout, rejectUnauthorized: false })
     this.#server.on("secureConnection", (socket) => {
       socket.on("error", () => socket.destroy()).pause()

@@ -1,6 +1,6 @@
 /**
- * Lets clients use WebSockets on the port of a server. The first byte of a connection tells them from others. So TLS,
- * tokens and the limits of connections are the same for both.
+ * Lets clients use WebSockets on the same port as TCP clients. The server tells the two apart by their first byte,
+ * which is the `G` of `GET` for a WebSocket. So TLS, tokens and the limits of connections are the same for both.
  */
 import * as http from "node:http"
 import type * as net from "node:net"
@@ -51,7 +51,7 @@ interface Options extends WebSocketOptions {
   readonly refused: Refused
 }
 
-/** Clients that are no browsers name no origin. */
+/** Whether the page that opens a WebSocket may connect. A client without an `Origin` is no browser, and always may. */
 const isAllowed = ({ host, origin }: http.IncomingHttpHeaders, { defaultOrigins, origins }: Options): boolean => {
   if (origin === undefined) return true
   if (origins !== undefined) return origins.includes(origin)
@@ -62,7 +62,10 @@ const isAllowed = ({ host, origin }: http.IncomingHttpHeaders, { defaultOrigins,
   return page !== null && page.host === host && (page.protocol === "https:" || isLocal)
 }
 
-/** Closes a WebSocket when a line gets too long. It counts whole messages, so a line may exceed the limit by one of them. */
+/**
+ * Calls `onExcess` when a line, which is one RPC message, gets longer than `maxBytes`. A line may span several
+ * WebSocket messages, and is measured after each, so it can exceed the limit by one of them.
+ */
 const limitLines = (webSocket: WebSocket, maxBytes: number, onExcess: () => void): void => {
   let pending = 0
   webSocket.prependListener("message", (bytes: Buffer) => {
@@ -72,10 +75,13 @@ const limitLines = (webSocket: WebSocket, maxBytes: number, onExcess: () => void
   })
 }
 
-/** The readers of one query get the same line one after the other, and share its bytes. */
+/**
+ * The last line that `sendNow` has encoded. All subscribers of a query get the same line one after the other, so it is
+ * encoded only once.
+ */
 let lastSent = { line: "", bytes: Buffer.alloc(0) }
 
-/** See `Upgraded`. */
+/** Sends a line directly, if the WebSocket has nothing else to send. Returns whether it has (`Upgraded.sendNow`). */
 const sendNow = (webSocket: WebSocket, line: string): boolean => {
   if (webSocket.readyState !== webSocket.OPEN || webSocket.bufferedAmount > 0) return false
   if (line !== lastSent.line) lastSent = { line, bytes: Buffer.from(line) }
@@ -87,14 +93,18 @@ const newline = "\n".charCodeAt(0)
 
 /** The bytes of a WebSocket. */
 export interface MessageStream extends Duplex {
-  /** May return the response to a message, which then passes no stream and no fiber. It overtakes nothing. */
+  /**
+   * A shortcut for pings. If it returns a response to a message, that is sent directly, and the message never enters
+   * the stream. It is only tried while the stream is empty, so it overtakes nothing.
+   */
   respondAtOnce?: (message: Buffer) => string | undefined
 }
 
 const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
   const stream: MessageStream = new CountedStream(account, {
     allowHalfOpen: false,
-    // A call that waits for room would keep its result and its JSON in the heap, beside these bytes.
+    // The mark is high, so that responses are written here at once. A call that waited for room would keep both its
+    // result and its JSON in the heap, in addition to these bytes.
     writableHighWaterMark: maxUnreadBytes,
     read: () => webSocket.resume(),
     writev: (writes, done) => {
@@ -111,7 +121,8 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
       done(error)
     }
   })
-  // A message within a line must reach the parser. Otherwise the line would go on, and `limitLines` would count anew.
+  // `respondAtOnce` must not swallow a message in the middle of a line. `limitLines` would see its newline and start
+  // counting anew, while for the parser the line would go on without a limit.
   let isWithinLine = false
   webSocket.on("message", (bytes: Buffer) => {
     if (stream.destroyed) return
@@ -121,7 +132,8 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
     if (response !== undefined && sendNow(webSocket, response)) return
     if (!stream.push(bytes)) webSocket.pause()
   })
-  // Pongs pass no stream, so nothing would count those that a client does not read.
+  // Answer a WebSocket ping only if nothing is waiting to be sent. Pongs bypass the stream and its account, so a client
+  // that does not read could pile up any number of them.
   webSocket.on("ping", (bytes) => void (webSocket.bufferedAmount === 0 && webSocket.pong(bytes)))
   webSocket.on("error", (error) => stream.destroy(error)).on("close", () => stream.destroy())
   // An error that nobody listens to ends the process.
@@ -137,7 +149,7 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
       if (bytes === null && !socket.destroyed) return
       stop()
       if (bytes !== null) socket.unshift(bytes)
-      // Node looks at the listeners again in the next tick.
+      // Node notices only in the next tick that the `readable` listener is gone. So resume after that.
       process.nextTick(() => resume(Effect.succeed(bytes?.[0] === "G".charCodeAt(0))))
     }
     socket.on("readable", look).on("close", look)
@@ -145,7 +157,10 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
     return Effect.sync(stop)
   })
 
-/** Most fragments of a message, and most reads for a fragment. No account counts a message before it is whole. */
+/**
+ * The most fragments of a message, and the most socket reads for one fragment. These need their own limit, because the
+ * memory account sees a message only when it is complete.
+ */
 const maxParts = 256
 
 /** What an idle WebSocket takes in memory, beside its request. */

@@ -1,6 +1,9 @@
 /**
- * Compares what a client has seen with the store of this server (`protocol/store/storeIdentity.ts`). It reads the store once in
- * each epoch, and for a client that has seen more than the server.
+ * Checks that this server has the store that a client expects. Each call says what its client has *seen*: the name of
+ * the store's place, and the last version (`protocol/store/storeIdentity.ts`). The *verdict* says whether the server
+ * has the same store, another one, or one that has lost commits.
+ *
+ * The check reads the store's identity only once in each epoch, and when a client has seen more than the server.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -33,14 +36,22 @@ export class StoreCheck {
   private readonly store: Store
   private found: Found | undefined
   private latest: Version = -1
-  /** The places that this server has had. If its store is now another one, that was emptied. */
+  /**
+   * The names of the places that this server has served. If a client has seen one of them, and the store there is now
+   * another one, the place was emptied.
+   */
   private readonly places = new Set<string>()
-  /** Set when a client has seen more than the store has. Others may soon commit past that. */
+  /**
+   * The version and the time at which a client first showed that the store has lost commits. It is remembered because
+   * other clients may soon commit past the lost versions, which would hide the loss.
+   */
   private checkpoint: Place["checkpoint"]
   private firstEpoch: number | undefined
   private hasReported = false
 
-  /** The wrappers of a backend share the check of the first one. */
+  /**
+   * Returns the check of a store. A backend and its wrappers have the same function `place`, and so share one check.
+   */
   static of(store: Store): StoreCheck {
     const key = store.place ?? store.read
     if (!checks.has(key)) checks.set(key, new StoreCheck(store))
@@ -67,6 +78,7 @@ export class StoreCheck {
   admit<A, E, R>(headers: Headers, client: Client, call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
     const seen = seenIn(headers)
     if (seen === undefined) return call
+    // Whether the client can go on even if the store has lost commits. A raw client can once a new epoch has begun.
     const bearsLoss = client !== "raw" || epochOf(seen.version) < epochOf(this.latest)
     const isFine = (bearsLoss && this.places.has(seen.place)) || this.quickVerdict(seen) === "same"
     return isFine ? call : Effect.andThen(this.identify(headers, client), call)
@@ -86,7 +98,8 @@ export class StoreCheck {
       const epoch = epochOf(found.version)
       if (client === "raw" && seen.version > found.version && seen.atMillis >= (found.place.checkpoint?.atMillis ?? 0))
         this.checkpoint ??= { version: found.version, atMillis: nowMillis }
-      // What has begun an epoch while this server ran is reported already.
+      // Report the loss only in the epoch in which the server has started. If a later epoch has begun, whatever began
+      // it has reported the loss already.
       if (epoch === this.firstEpoch && !this.hasReported && client !== "endUser") {
         this.hasReported = true
         yield* reportLostCommits(this.store, { kind: verdict }, found.version)
@@ -125,6 +138,7 @@ export class StoreCheck {
     return this.verdictOf(seen, this.withNews(found))
   }
 
+  /** Updates what was read of the store with what this server has learned since. */
   private withNews({ origin, place, version }: Found): Found {
     const { checkpoint, latest } = this
     return {
@@ -136,7 +150,8 @@ export class StoreCheck {
 
   private verdictOf(seen: Seen | undefined, found: Found): Verdict {
     if (seen === undefined) return "same"
-    // With local reads, a server may only be behind. Its client then tries the others.
+    // If the store's reads may lag, a lower version may only mean that this server is behind, so it is no loss. The
+    // client notices that itself, and tries other servers.
     const isBehind = seen.version > found.version && this.store.capabilities.reads === "local"
     return compare(isBehind ? { ...seen, version: found.version } : seen, found, this.places.has(seen.place))
   }

@@ -44,7 +44,7 @@ export class ConnectionStore extends Context.Service<ConnectionStore, Backend["S
 ) {}
 
 type Store = Backend["Service"]
-/** The store as a client may use it, and as the server may. */
+/** `own` is the store with the rights of this connection's client, and `shared` the server's own, with all rights. */
 type Stores = { readonly own: Store; readonly shared: Store }
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
@@ -144,7 +144,10 @@ const open = (shared: Store, identify: Effect.Effect<Identified, StoreError>, ol
     }))
   )
 
-/** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
+/**
+ * Returns the capabilities for a client. Those that a move can change come from the shared store, because the wrappers
+ * of a connection have only a copy from the time when they were made.
+ */
 const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] => {
   const { durability, hasInbox, isDiskless, limits, movedTo: place, name, reads, warning } = shared.capabilities
   const own = ownStore(fiber).capabilities
@@ -161,7 +164,10 @@ const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: Change
   })
 }
 
-/** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
+/**
+ * Returns what a client needs to bring its read cache up to `version`. After a commit, `missedUpTo` is the version just
+ * before the first of the client's own commits.
+ */
 const updateOf = (
   { own: store, shared }: Stores,
   cache: CacheRequest | undefined,
@@ -171,7 +177,8 @@ const updateOf = (
   if (cache === undefined || !isVersion(cache.since) || cache.since >= version) return { version }
   const recentKeys = recentKeysOf(store)
   const commits = recentKeys(cache.since, version, cache.channels)
-  // The cache of this server may itself have heard only some channels of the last commits.
+  // This server may know the keys of the last commits only for some channels, because its own read cache follows only
+  // those.
   const hasAllKeys = missedUpTo < version && recentKeys(Math.max(missedUpTo, cache.since), version).length > 0
   const update = cacheUpdateOf(cache.channels, commits, version, hasAllKeys ? missedUpTo : version)
   // The update has only keys that the client may read, so it gets no other cells.
@@ -216,7 +223,8 @@ const commit = (
     )
     check.note(version)
     const sent = repliesInOneMessage(replies).map((reply) => replyCodec.encode(reply))
-    // A request that writes nothing has the version of an earlier commit, which may be another client's.
+    // Find the version before the client's first commit. Requests without writes don't count, because their reply has
+    // the version of an earlier commit, which may be another client's.
     const missedUpTo = replies.reduce(
       (last, reply, i) =>
         reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,

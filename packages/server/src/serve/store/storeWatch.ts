@@ -18,18 +18,21 @@ import type { StoreError } from "@weft/domain/StoreError"
 export interface StoreWatch {
   /** Whether the store is late with a response. Clients should prefer another server then. */
   readonly isLate: () => boolean
-  /** Returns the error for new calls, while the store has been silent for `silenceMillis`. */
+  /** Returns the error for new calls if the store has not answered for `silenceMillis`, and otherwise `undefined`. */
   readonly lost: () => StoreError | undefined
-  /** Returns a store that fails with that error at once. */
+  /** Wraps a store so that its calls fail at once while `lost` returns an error. */
   readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
 }
 
-/** Asks the store of the context for its version and for a commit, twice in `silenceMillis`, until the scope ends. */
+/**
+ * Watches the store of the context until the scope ends. Twice in each `silenceMillis`, it probes the store with a read
+ * and with an empty commit.
+ */
 export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const read = Effect.suspend(() => backend.read({ keys: [], ranges: [] }))
-  // A node may answer reads from its own memory, without a majority.
+  // A Raft node may answer reads from its own memory. `node.read()` also makes it ask the majority.
   const probe = Option.isSome(replica) ? Effect.andThen(Effect.ignore(replica.value.node.read()), read) : read
   const hasLeader = () => Option.isNone(replica) || replica.value.node.driver.raft.leader !== undefined
   const refusal = lostStore(Option.isSome(replica), timeouts.silenceMillis)
@@ -65,7 +68,10 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   } satisfies StoreWatch as StoreWatch
 })
 
-/** Repeats a probe. Returns the function that says for how many checks the present one has been without an answer. */
+/**
+ * Repeats a probe in the background. Returns a function that tells for how many intervals of `checkMillis` the present
+ * probe has been without an answer.
+ */
 const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silenceMillis }: Timeouts) => {
   let missedChecks = 0
   const count = Effect.forever(

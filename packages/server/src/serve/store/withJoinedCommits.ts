@@ -29,7 +29,9 @@ const maxSmallBytes = 64 * 1024
 /** Requests in one joined call. */
 const maxJoinedRequests = 256
 
-/** The connection of a call may be silent. So batches wait at most so long for its end, in milliseconds. */
+/**
+ * The longest that a batch waits for an earlier call to end, in milliseconds. That call may hang on a dead connection.
+ */
 const maxWaitMillis = 250
 
 type Store = Backend["Service"]
@@ -82,7 +84,8 @@ class Joiner {
     if (size === 0) return
     const { capabilities } = this.store
     const max = maxBatchesInFlight(capabilities)
-    // One disk makes one sync at a time, so beside a joined call a further one would only wait in the store.
+    // A store with one disk does one sync at a time. So while a joined call is in flight, a further call would only
+    // wait inside the store, and it is better to collect more batches here.
     const isDue =
       capabilities.durability === "disk"
         ? this.joinedCalls === 0 && this.inFlight < max
@@ -132,8 +135,8 @@ const isWorthJoining = (requests: Requests): boolean =>
   requests.reduce((sum, request) => sum + bytesOfCommit(request), 0) <= maxSmallBytes
 
 /**
- * Sends a batch whose joined call has failed with `cause`. If that call may have taken effect, neither an error nor
- * `TooOld` shows that nothing was written.
+ * Sends a batch again after its joined call has failed with `cause`. If that call may have taken effect, an error or
+ * `TooOld` from this second try does not prove that nothing was written. So these become `CommitUnknown`.
  */
 const sendAlone = (store: Store, requests: Requests, cause: Cause.Cause<StoreError>): Replies => {
   const sent = Effect.suspend(() => store.commit(requests))
