@@ -151,7 +151,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       })
     )
 
-  /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
+  /** Puts back a tuple that its taker never saw. This doesn't count towards `maxReturns`. */
   private undoTake(entry: Entry<T>): void {
     this.table.requeue(entry, entry.returns)
     this.resumeWaiters()
@@ -192,7 +192,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   private now(): Effect.Effect<number> {
-    // Read the clock only if tuples can expire. If the fiber may soon yield, let it yield before the tuple is taken.
+    // The clock is read only if tuples can expire. Otherwise any time will do. The caller runs this as a step of its
+    // own, so a fiber that is about to yield does that here, before it takes a tuple.
     return this.expiringTuples === 0 ? Effect.succeed(0) : Clock.currentTimeMillis
   }
 
@@ -203,6 +204,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private match<A>(template: unknown, isTake: boolean, toResult: (entry: Entry<T>) => A): Effect.Effect<A, StoreError> {
     const search = (now: number) => this.matchNow(template, isTake, now, toResult)
     return Effect.withFiber((fiber) => {
+      // The fast path. `isPauseNear` says that the scheduler may make this fiber yield within its next few steps.
       if (this.expiringTuples === 0 && !isPauseNear(fiber)) return search(0)
       return Effect.flatMap(this.now(), (now) => withoutYield(Effect.suspend(() => search(now))))
     })
@@ -320,8 +322,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /**
-   * Resumes those who got a tuple. They go on at once and may use the space, so call this at the end of each change.
-   * Runs in a loop, so that fibers that alternately add and take don't nest on one stack.
+   * Resumes the fibers that have got a tuple. They continue at once and may use the space, so call this only at the end
+   * of a change. If they cause further callbacks, the same loop runs these. So fibers that alternately add and take
+   * don't nest ever deeper on one stack.
    */
   private resumeWaiters(): void {
     if (this.isRunningCallbacks || this.pendingCallbacks.length === 0) return

@@ -71,10 +71,12 @@ export interface StoreDefinition<TS extends Schema.Constraint, Ps extends Predic
   /** Store of the space. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Convert the tuples of an old Schema. Indexes find a tuple by its stored fields, so only `Migrations.migrate` runs
-   * them. Until it has, operations fail with `SchemaMismatch`. A take that meets a tuple that an old process has
-   * added later fails with `Undecodable`, until it runs again. It can't rewrite a leased tuple whose indexed fields would change: call it again when the
-   * lease has ended.
+   * Conversions for the tuples of old Schemas. They run only in `Migrations.migrate`, and not when a tuple is read,
+   * because indexes find a tuple by its stored fields. Until `migrate` has run, operations fail with `SchemaMismatch`.
+   *
+   * If an old process adds a tuple after that, a take that meets it fails with `Undecodable` until you run `migrate`
+   * again. `migrate` can't rewrite a leased tuple whose indexed fields would change. Run it again when the lease has
+   * ended.
    */
   readonly migrations?: ReadonlyArray<Migration<any, TS["Type"]>> | undefined
 }
@@ -179,7 +181,9 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       return this.isBounded ? Effect.tapError(put, (error) => this.removeExpired(error)) : put
     })
 
-  /** If an `out` has found the space full, hurries the search for expired tuples, which may take up its capacity. */
+  /**
+   * If an `out` has found the space full, starts the search for expired tuples early, because these may be filling it.
+   */
   private removeExpired({ reason }: StoreError): Effect.Effect<void, never, any> {
     const isFull = reason._tag === "LimitExceeded" && reason.limit === "maxTuples"
     return isFull ? this.expirySearch.hurry : Effect.void
@@ -227,8 +231,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   }
 
   /**
-   * Runs a search. After `migrate`, the indexes have the fields of the new Schema, so an old process would find nothing.
-   * Its search fails instead.
+   * Runs a search, unless `migrate` has moved the space to a newer Schema than this process has. The indexes then have
+   * the fields of that Schema, and the search would wrongly find nothing. So it throws instead.
    */
   private search<A>(tx: TxView, run: () => A): A {
     const fence = this.base.registration.fenceIn(tx.store)
@@ -264,7 +268,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       const all = isTake
         ? this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
         : Array.from(this.cells.matches(tx, compiled))
-      // The other space would get them without the fields of a newer version of the application.
+      // Fail if a tuple has fields that only a newer release knows. The other space would get it without them.
       this.base.values.convertAll(all, ({ key, value }) => this.base.values.checkComplete(tx, value, key))
       if (isTake) for (const each of all) this.cells.take(tx, each)
       return all
@@ -326,8 +330,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
 
   /**
-   * The notices of `notify`, each with its position in the stream of changes. It has no buffer: a server tells its
-   * client how far this stream has come, and must have sent all notices before.
+   * The notices of `notify`, each with its position in the store's stream of changes. This stream must have no buffer.
+   * A server also tells its client which position it has reached, and must have sent all earlier notices by then.
    */
   private notices(template: unknown, options: Changes.Options | undefined) {
     const started = Effect.map(patiently(this.base.store, this.prepare(template)), ({ compiled }) => {
@@ -344,7 +348,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
           if (change._tag !== "Added" || change.key.version !== change.version) return []
           const { index, origin, value, version } = change
           const { hasExpired, read } = value
-          // Nothing tells whether a tuple that this process can't read would have matched.
+          // This process can't read the tuple, and so can't tell whether it matches. Report it as missed.
           if (read._tag === "Failure")
             return [{ position: { index, origin, version }, notice: { _tag: "Missed", count: 1 } }]
           const tuple = read.success
@@ -471,7 +475,10 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.as(this.indexes.register(compiled, store), ready)
   }
 
-  /** Returns the watcher of this space in a store: what follows its changes for the waiting takes and reads here. */
+  /**
+   * Returns the `SpaceWatcher` for a store. It follows the space's changes for the takes and reads that wait in this
+   * process.
+   */
   private watcherOf(store: StoreShape): SpaceWatcher.SpaceWatcher<T> {
     let watcher = this.watchers.get(store.engine)
     if (watcher === undefined) {

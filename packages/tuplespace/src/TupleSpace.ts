@@ -257,7 +257,7 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   readonly tuple: TS & TupleHint
   /** Predicates that templates can use by `where`. */
   readonly predicates?: Ps | undefined
-  /** Returns of a leased tuple before it becomes a dead letter. Default 5. */
+  /** How often a leased tuple may go back to the space before it becomes a dead letter. Default 5. */
   readonly maxReturns?: number | undefined
   /** Takes and reads that may wait at once. The next one fails with `Overloaded`. Default 100,000. */
   readonly maxWaiters?: number | undefined

@@ -62,12 +62,12 @@ export const processes = (url: URL, options?: Options): WorkerRuntime =>
             ? { _tag: "Died", message: `its process ended with code ${exitCode}`, exitCode: exitCode ?? -1 }
             : { _tag: "Died", message: `its process was killed by ${signal}`, signal }
         )
-      // Its last messages may still arrive.
+      // The process has exited, but its last messages may still be on their way. Wait for its channel to close.
       if (child.connected) child.once("disconnect", end)
       else end()
     })
     return {
-      // If the process is gone, its exit reports it.
+      // An error of `send` is ignored: it means that the process is gone, which its `exit` event reports.
       send: (message) => void (child.connected && child.send(message, () => {})),
       kill: () => void child.kill("SIGKILL")
     }

@@ -18,7 +18,10 @@ import { onlyOutside } from "@weft/domain/internal"
 
 export type { Ending, Job } from "./workers/workerJobs.ts"
 
-/** Runs workers. If `run` is interrupted, it ends after the worker has. */
+/**
+ * Runs workers in some place, such as a thread. If `run` is interrupted, it stops the worker and waits until that has
+ * ended.
+ */
 export interface WorkerRuntime<out R = never> {
   readonly run: (job: Job) => Effect.Effect<Ending, never, R>
 }
@@ -75,8 +78,8 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
     let isClosed = false
     yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
 
-    // The tuple of a failure must outlast an outage. The space may be in a store, behind a server or in this process,
-    // so there may be no engine to retry it, and the supervisor does that itself.
+    // Adding the tuple of a failure must be retried during an outage. The space may be in a store, behind a server or
+    // in this process, so the supervisor can't rely on an engine for that, and has its own `Outages`.
     const outages = new Outages({
       isClosed: () => isClosed,
       closedError,

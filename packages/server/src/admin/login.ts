@@ -105,7 +105,7 @@ const toPage = HttpServerResponse.redirect("./", { status: 303 })
 const loginMillis = 7 * 24 * 3_600_000
 
 /**
- * The clock by which logins expire. It is the clock of this process, not that of the store: an error of some minutes
+ * The time by which logins expire. It comes from the process's own clock, not the store's: an error of some minutes
  * does no harm, and a login must not depend on the store.
  */
 const loginTime = Clock.currentTimeMillis

@@ -54,7 +54,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
     // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
-    // the handler has seen it.
+    // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
     done: rpc(
       "write",
       { ...name, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },

@@ -2,9 +2,9 @@
  * The data structure of `LocalTupleSpace`: it keeps tuples, and the takes and reads that wait for them. It is
  * synchronous, so a waiting call passes a callback, `deliver`.
  *
- * A new tuple first goes to every waiting reader that it matches, then to the taker that has waited longest. It is kept
- * only if there is no such taker. A take gets the oldest match. A returned tuple keeps its age. So no kept tuple ever
- * matches a waiting taker.
+ * A new tuple first goes to every waiting reader that it matches, then to the matching taker that has waited longest.
+ * It is kept only if there is no such taker. The same holds for a tuple that is put back, which keeps its age. So no
+ * kept tuple ever matches a waiting taker. A take gets the oldest match.
  *
  * Tuples and waiters are indexed by their number of fields, and by the fields in which templates have plain values. So
  * a match doesn't check tuples with other values. Removed tuples are marked and dropped many at a time, because V8's
@@ -67,9 +67,11 @@ interface ArityGroup<T> {
   removedCount: number
 }
 
-/** Removed items are dropped when there are at least so many, and more than other items. */
+/** Removed items are dropped when there are at least so many, and they outnumber the items that are not removed. */
 const minRemovedToDrop = 1024
-/** Empty buckets are dropped, too, if they are at least one in this many. */
+/**
+ * The empty buckets of an index are dropped too, once they are at least a quarter (1 in this many) of all its buckets.
+ */
 const maxBucketsPerEmptyOne = 4
 
 /**
@@ -119,7 +121,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     return this.deliverOrKeep(new StoredEntry(tuple, ++this.lastStamp, 0, expiresAtMillis))
   }
 
-  /** Returns a leased tuple with its old age. Waiting takers come first. */
+  /** Puts a tuple back with its old age. If a taker waits for it, that taker gets it at once. */
   requeue({ expiresAtMillis, stamp, tuple }: Entry<T>, returns: number): void {
     this.deliverOrKeep(new StoredEntry(tuple, stamp, returns, expiresAtMillis))
   }
@@ -180,7 +182,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     return expired
   }
 
-  /** Adds a waiter to the queue. Look for a kept tuple first. */
+  /** Adds a waiter to the queue. The caller must have made sure, by `find`, that no kept tuple matches. */
   wait(waiter: Omit<Waiter<T>, "stamp" | "isRemoved">): Waiter<T> {
     const queued: Waiter<T> = { ...waiter, stamp: ++this.lastStamp, isRemoved: false }
     const group = this.groupOf(waiter.template.arity)
@@ -230,7 +232,8 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
       const bucket = isIndexableAt(entry.tuple, mask) ? buckets.get(literalsOf(entry.tuple, mask)) : undefined
       if (bucket === undefined) continue
       dropRemovedFromFront(bucket)
-      // A waiter that fails may cause a clean-up, which replaces `bucket.items`.
+      // Keep the array in a local variable: a waiter whose predicate throws is cancelled, which may replace
+      // `bucket.items`.
       const { head, items } = bucket
       for (let i = head; i < items.length; i++) {
         const waiter = items[i]!
@@ -264,6 +267,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     }
   }
 
+  /** Whether an entry has expired. If so, this also marks it as removed. */
   private isExpired(group: ArityGroup<T>, entry: Entry<T>, nowMillis: number): boolean {
     if (!this.canExpire || entry.expiresAtMillis > nowMillis) return false
     entry.isRemoved = true
@@ -344,7 +348,10 @@ const dropRemovedFromFront = <I extends { readonly stamp: number; isRemoved: boo
   bucket.head = head
 }
 
-/** Drops all removed items. Keeps a few empty buckets, since a new Map for a large index costs more. */
+/**
+ * Drops all removed items of an index. If only a few buckets are empty, it keeps them, because dropping them means
+ * building a new `Map`, which is costly for a large index.
+ */
 const dropRemoved = <I extends { readonly stamp: number; isRemoved: boolean }>(index: Index<I>): void => {
   let emptyBuckets = 0
   for (const bucket of index.buckets.values()) {

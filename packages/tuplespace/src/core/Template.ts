@@ -36,7 +36,9 @@ export class Where<out Name extends string> {
 }
 
 export const any: Any = Object.freeze({ [anyTag]: true as const })
-/** Whether a field is `any`, which each copy of Weft has its own of. */
+/**
+ * Whether a field is `any`. It tests the tag and not the identity, because each loaded copy of Weft has its own `any`.
+ */
 export const isAny = (field: unknown): field is Any => typeof field === "object" && field !== null && anyTag in field
 export const is = <S extends Schema.Constraint>(schema: S): Is<S["Type"]> => new Is(Schema.is(schema), schema)
 export const where = <const Name extends string>(predicate: Name): Where<Name> => new Where(predicate)
@@ -113,7 +115,10 @@ const unknownPredicate = (name: string, known: ReadonlyArray<string>) =>
     `the space defines no predicate "${name}"; it defines ${known.length === 0 ? "none" : known.join(", ")}`
   )
 
-/** Taken as a value, a bare Schema or function would equal nothing, and a take would wait for ever. */
+/**
+ * Returns an error message if a field is a Schema without `is`, or a function. Such a field would be treated as a value
+ * that equals nothing, and a take would wait for ever.
+ */
 const whyBare = (field: unknown, i: number): string | undefined => {
   if (Schema.isSchema(field)) return `field ${i} is a Schema. Write is(schema)`
   if (typeof field !== "function") return undefined
@@ -180,6 +185,7 @@ export const literalsOf = (tuple: ReadonlyArray<unknown>, mask: number): unknown
   if (mask === 0) return undefined
   if ((mask & (mask - 1)) === 0) return tuple[31 - Math.clz32(mask)]
   let key = ""
+  // Visits the set bits of the mask, from the lowest up. `31 - Math.clz32(bit)` is the index of a bit's field.
   for (let rest = mask; rest !== 0; rest &= rest - 1) {
     const value = tuple[31 - Math.clz32(rest & -rest)]
     const text = typeof value === "string" ? value : String(value)

@@ -25,9 +25,9 @@ export interface Pair<Ticket, Tuple> {
 }
 
 /**
- * [12] Returns the pairs of some tickets, and of the earlier ones that they depend on. Before a ticket gets its oldest
- * match, earlier tickets that match the same tuple get theirs. So the result is what serving them one by one would
- * give, whatever was not read.
+ * [12] Returns which tuples these tickets get, together with the pairs of the earlier tickets that this depends on.
+ * Before a ticket gets its oldest match, the earlier tickets that match the same tuple get theirs. So the result is the
+ * same as if all tickets were served in order, although most of them are never read.
  */
 export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
   reader: SpaceReader<Ticket, Tuple>,
@@ -64,8 +64,8 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
 
 /**
  * [9] Returns the tuples that `max` takes with equal templates get at once: their oldest matches, up to the first one
- * that another taker waits for. The remaining takes must queue, although younger matches may be free, because they may
- * still get the older one.
+ * that another taker waits for. The remaining takes must queue even if younger matches are free, because the other
+ * taker may leave the older tuple to them after all.
  */
 export const oldestUpToAwaited = <Tuple>(
   fits: Iterable<Tuple>,

@@ -3,9 +3,10 @@
  * process tells without a read which taker is due which tuple (step 11 in docs/internals/TUPLES.md).
  *
  * A *pair* is a ticket with the tuple that it is due. `WaitingTakes.ts` feeds this class, and asks it for the pairs.
- * The process does not know the tuples from before it followed. Such a tuple can only serve a ticket earlier than
- * `pairs` assumes. So a pair is right if no ticket with another template competes for it, and if its taker has found no
- * such tuple itself.
+ *
+ * The class does not know the tuples that were added before the process began to follow. If a ticket gets such an old
+ * tuple, it is served earlier than `pairs` assumes, and never later. So a pair can be trusted on two conditions: no
+ * ticket with another template competes for its tuple, and its own taker has looked for old tuples and got none.
  */
 import type { Cell } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -28,7 +29,10 @@ export interface FollowedTuple<T> {
 export interface FollowedPair<T> {
   readonly ticket: FollowedTicket
   readonly tuple: FollowedTuple<T>
-  /** `false` if older pairs of other templates or of tuples that expire may change this one. Only the store tells then. */
+  /**
+   * `false` if this pair depends on an earlier one that may turn out otherwise: one whose tuple matches several
+   * templates, or can expire. Only a read of the store can tell then.
+   */
   readonly isCertain: boolean
 }
 
@@ -78,8 +82,9 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Notes that this process serves a ticket now, and so can match its template. A client may come from another server
-   * with a private template, which only the process that serves the take can match.
+   * Call it when this process begins to serve a ticket. If the ticket's template is *private* (only the process that
+   * serves its take can match it), the ticket was ignored so far, and now joins a line. That happens when a client of
+   * another server reconnects to this one.
    */
   adoptTicket(key: Key): void {
     const cell = this.privateTickets.get(key)

@@ -18,7 +18,10 @@ const maxArities = 64
 /** Masks of one arity that can have an index, besides mask 0. */
 export const maxMasks = 16
 
-/** More cells than an arity can have, so all are read. With a limit, the file store keeps the range in memory. */
+/**
+ * The limit for reading the cells of an arity. It is more than there can be, so it cuts nothing off. It is set because
+ * the file store keeps a range in memory only if it has a limit.
+ */
 const readLimit = maxMasks + 1
 
 /** The masks that have an index, for tuples of one length. */
@@ -63,8 +66,9 @@ export class MaskRegistry {
   }
 
   /**
-   * Like `read`, but assumes that the masks are as last read, which the commit checks. It saves a round trip, because
-   * beside busy writers the read cache does not keep the masks for long. Only for a transaction of its own that writes.
+   * Like `read`, but assumes that the masks are still as this process last read them. The commit checks that. This
+   * saves a round trip, because with busy writers the read cache does not keep the masks for long. Use it only in an
+   * operation that writes, and is not a part of a user's transaction.
    */
   guess(tx: TxView, arity: number): IndexedMasks {
     const cached = this.arity(arity)
@@ -91,7 +95,10 @@ export class MaskRegistry {
   }
 }
 
-/** The value says whether the index is being built or ready. These two strings have different lengths. */
+/**
+ * Whether the value of an index's cell is "ready" and not "building". Comparing the lengths is enough to tell them
+ * apart.
+ */
 export const isReadyValue = (value: Value): boolean => value.size === readyValue.size
 
 /** Returns whether the index of a mask can be used. */

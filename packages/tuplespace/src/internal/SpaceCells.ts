@@ -53,14 +53,15 @@ import { tupleName } from "@weft/domain/core/reports/Stats"
 type ForExpired = "skipExpired" | "removeExpired"
 
 /**
- * Who requeues a removed tuple if its taker is interrupted. The engine does so only for a transaction that wrote nothing
- * else (`TakenItems.ts`). If both did, the tuple could be taken twice.
+ * Who puts a removed tuple back if its taker is interrupted: the engine, or the caller of the method. The engine can do
+ * that only for a transaction that has written nothing else (`TakenItems.ts`). It must be only one of the two, or the
+ * tuple could be taken twice.
  */
 type RequeuedBy = "engine" | "caller"
 
 /** Most tuples to index in one transaction. */
 export const maxTuplesPerStep = 512
-/** From this length on, the pages of a search only double. Tickets are read in pages of this length. */
+/** The pages of a search grow fourfold up to this length, and then double. Tickets are read in multiples of it. */
 const maxPage = 256
 /** Index entries that a search of all indexes reads at once. */
 const entriesPerRead = 10_000
@@ -109,7 +110,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return isReadyValue(value)
   }
 
-  /** Starts an index for a mask. Returns false if it is ready, or if the arity has too many masks. */
+  /**
+   * Begins an index for a template's mask, and returns whether the caller must `build` it. Returns `false` if it is
+   * ready, or if the arity has too many masks.
+   */
   register(tx: TxView, { arity, mask }: Compiled): boolean {
     const key = this.registry.cellKey(arity, mask)
     const value = tx.get(key)
@@ -120,8 +124,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Indexes the next tuples for a mask. Returns where to continue, or `undefined` at the end. Starts again if a tuple
-   * came back without an entry meanwhile, since it may be in the part already done.
+   * Indexes the next tuples for a mask. Returns where to continue, or `undefined` at the end. A tuple that is requeued
+   * during the build may lack its entry, and lie in the part that is done. Its requeue rewrites the mask's cell, so the
+   * build starts over whenever the version of that cell has changed.
    */
   build(
     tx: TxView,
@@ -136,8 +141,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const tuples = this.base.values.convertAll(items, ({ key, value }) =>
       this.base.values.decodeOrError(tx, value, key)
     )
-    // The index would miss an unreadable tuple. Leave it to a process that can read all. Until then takes check every
-    // tuple.
+    // The index would miss a tuple that this process can't read. So leave the build to a process that can read them
+    // all. Until then, takes check every tuple of the arity.
     if (tuples.some(({ _tag }) => _tag === "Failure")) return undefined
     for (let i = 0; i < items.length; i++) {
       const tuple = Result.getOrThrow(tuples[i]!)
@@ -151,12 +156,18 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   // Tuples -----------------------------------------------------------------------------------------------------------
 
-  /** [7] Adds a tuple. Throws `LimitExceeded` if a bounded space is full. `isAlone`: it is a transaction of its own. */
+  /**
+   * [7] Adds a tuple. Throws `LimitExceeded` if a bounded space is full. `isAlone` says that this operation is the
+   * whole transaction, so it may guess the masks.
+   */
   addTuple(tx: TxView, tuple: T, expiry: number | undefined, isAlone = false): void {
     this.encodeTuple(tx, tuple, expiry, isAlone)()
   }
 
-  /** As `addTuple`, but returns how to add it. So all are encoded before the first is added: a codec may stop that. */
+  /**
+   * Encodes a tuple, and returns the function that adds it. So a caller can encode several tuples before it adds the
+   * first. An operation must not have written yet when a codec suspends it.
+   */
   encodeTuple(tx: TxView, tuple: T, expiry: number | undefined, isAlone = false): () => void {
     const encoded = this.base.values.encode(tx, tuple, this.keys.tuples)
     const value = expiry === undefined ? encoded : withExpiry(encoded, expiry)
@@ -210,8 +221,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
         yield found
       }
       if (entries.length < limit) return
-      // A remote store does not return many large tuples at once.
-      // The operation runs again after each fetch, so pages of one length would make it quadratic.
+      // Grow the pages, because the operation starts over after each fetch, and pages of one length would make it
+      // quadratic. But stop growing if the tuples are large, because a remote store limits the bytes of a reply.
       if (bytes < limitsOf(tx).requestBytes / 4) limit *= limit < maxPage ? 4 : 2
       range = { start: successor(entries[entries.length - 1]!.key), end, limit }
     }
@@ -222,7 +233,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const value = tx.get(key)
     if (value === undefined) return undefined
     const read = this.base.values.decodeOrError(tx, value, key)
-    // Only a process that can read an expired tuple finds its index entries, so the removal is left to that one.
+    // An expired tuple that this process can't read is skipped and not removed. Its fields are needed to find its index
+    // entries, so that is left to a process that can read it.
     if (read._tag === "Failure") return isExpiredNow(tx, value) ? undefined : read.failure
     const tuple = read.success
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
@@ -234,12 +246,16 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   private evict(tx: TxView, found: Found<T>): void {
-    // The engine undoes an interrupted take only if it can undo all writes of its transaction, so also this one.
+    // "engine" lets the engine undo this deletion. It undoes an interrupted take only if it can undo all writes of the
+    // transaction, which may include this one.
     this.remove(tx, found, this.registry.read(tx, found.tuple.length), "engine")
     this.capacity.release(tx)
   }
 
-  /** Removes the expired tuples that a writer has skipped. It decodes none, because the body with its services has ended. */
+  /**
+   * Removes the expired tuples that a writing transaction has skipped, just before its commit. It must not decode them
+   * again, because the body has ended, and the services that their Schema may need are gone.
+   */
   removeSkipped(tx: TxView, items: ReadonlyArray<Item>): void {
     // The cast is right, because these are the objects that `readTuple` has given to `relyOnEnd`.
     for (const item of items) this.evict(tx, item as Found<T>)
@@ -301,7 +317,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     tx.set(cleanupKey, SessionCells.cleanupValue(this.putInFlight(tx, found, nonce)))
   }
 
-  /** As `handOver`, with a key that ends in a new stamp. Returns the index of that. */
+  /**
+   * Like `handOver`, but appends the cleanup action under `prefix` with a new stamp. Returns the index of that stamp.
+   */
   handOverAt(tx: TxView, found: Found<T>, prefix: Key, nonce: string): number {
     const restore = this.putInFlight(tx, found, nonce)
     const index = tx.nextIndex()
@@ -323,8 +341,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Removes and returns up to `max` dead letters. They end before one that this process can't read. If that is the
-   * first, throws `StoreError` (`Undecodable`).
+   * Removes and returns up to `max` dead letters. It stops before one that this process can't read. If that is the
+   * first one, it throws `StoreError` (`Undecodable`).
    */
   takeDead(tx: TxView, max: number): ReadonlyArray<T> {
     const { values } = this.base
@@ -358,7 +376,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   // Tickets ----------------------------------------------------------------------------------------------------------
 
-  /** [10] Adds a ticket. Returns its key without the version, or `undefined` if the session has ended. */
+  /**
+   * [10] Adds a ticket. Returns its prefix and the index of its stamp, which make its key once the commit has a
+   * version. Returns `undefined` if the session has ended.
+   */
   addTicket(
     tx: TxView,
     session: SessionCells.SessionRef,
@@ -445,8 +466,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Returns a function that tells whether a taker is due a tuple. Call it with the tuples oldest first. Each ticket
-   * then holds back only one tuple. Otherwise a busy space would seem empty.
+   * Returns a function that tells whether a waiting taker is due a tuple. Call it with the tuples oldest first. It
+   * gives each ticket only one tuple, and records such tickets in `served`. If one ticket held back all its matches, a
+   * space with a waiting taker would seem empty.
    */
   private awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
     return ({ tuple }) => {
@@ -467,7 +489,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const isAwaited = this.awaitedInOrder(tx, templates, served)
     let fetchedLimit = 0
     return all.filter((found, i) => {
-      // With an index by values, each tuple has tickets of its own. Each would otherwise cost a round trip.
+      // If an index is by values, the tickets to check are in another range for each tuple. Fetch these ranges
+      // together, or each would cost a round trip.
       if (fetchedLimit !== ticketLimit(served)) {
         fetchedLimit = ticketLimit(served)
         tx.prefetch(
@@ -480,9 +503,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * [13] Removes the ticket of a take, and returns the tuple that it is due. The caller must `receive` it or `handOver`.
-   * Returns `undefined` if one of the two has gone. Reads no range of tickets or tuples: later ones are younger than
-   * both, and earlier tickets are due other tuples.
+   * [13] Removes the ticket of a take, and returns the tuple that it is due. The caller must pass that to `receive` or
+   * `handOver`. Returns `undefined` if the ticket or the tuple has gone. It need not read any range: tickets and tuples
+   * that were added meanwhile are younger than these two, and the earlier tickets are due other tuples.
    */
   redeem(tx: TxView, { cleanupKey, ticketKey }: TicketKeys, template: Compiled, tupleKey: Key): Found<T> | undefined {
     tx.prefetch([cleanupKey, ticketKey, tupleKey], [])
@@ -541,7 +564,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return { tuple, value: storedValue, restore: cleanup, returns: deliveriesOf(storedValue) }
   }
 
-  /** Whether a take still waits. A drop or a reset removes its ticket, but not the cleanup action in its session. */
+  /**
+   * Whether a take still waits. It checks both cells, because dropping or resetting the space removes the ticket, but
+   * leaves the cleanup action in the session.
+   */
   isWaiting(tx: TxView, { cleanupKey, ticketKey }: TicketKeys): boolean {
     tx.prefetch([cleanupKey, ticketKey], [])
     return tx.get(cleanupKey) !== undefined && tx.get(ticketKey) !== undefined
@@ -558,7 +584,10 @@ const spaceIsFull = (name: string, max: number): StoreError => {
   return limitExceeded(message, { limit: "maxTuples", max, actual: max + 1 })
 }
 
-/** How many tickets of a class to read at first, if these are to be skipped. A longer page serves the next calls, too. */
+/**
+ * How many tickets of a class to read at first, so that one is left after skipping those in `except`. It rounds up to
+ * whole pages, so that the next calls, which skip more, can use the same read.
+ */
 const ticketLimit = (except: ReadonlySet<Key>): number =>
   except.size === 0 ? 1 : maxPage * Math.ceil((except.size + 1) / maxPage)
 

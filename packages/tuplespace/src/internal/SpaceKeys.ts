@@ -87,12 +87,12 @@ export const rangeOf = (start: Key, limit?: number): Range => ({ start, end: pre
 /** Returns the stamp at the end of a key. */
 export const stampOf = (key: Key): Key => key.slice(-stampLength)
 
-/** Prefix of a session's tickets and tuples in flight. */
+/** The prefix of a session's cleanup actions for its tickets and its leased tuples. */
 export const takesPrefix = (sid: string): Key => SessionCells.cleanupPrefix(sid) + encodePart("take")
 
 /**
- * Encodes a literal as a key part. Equal literals have equal parts. Unequal ones may share a part, since tuples are
- * compared.
+ * Encodes a literal as a key part. Equal literals have equal parts. Unequal ones may share a part. That does no harm,
+ * because each tuple that an index finds is also compared with the template.
  */
 const literalPart = (value: unknown): Part => {
   switch (typeof value) {

@@ -2,8 +2,9 @@
  * Serves the takes and reads of one process that wait for a tuple in a store. It follows the tuples and tickets of the
  * space, tells the readers, and offers each take the tuple that it is due (`WaitingTakes.ts`).
  *
- * Every waiting process hears of a new tuple, but only that of its taker calls the store. When any process could hand
- * a tuple to any taker, all of them read after each `out`. With 8 takers, a hand-over on Redis then took 7.5 round trips.
+ * Every waiting process hears of a new tuple, but only the process of its taker calls the store. If any process could
+ * hand a tuple to any taker, all of them would read after each `out`. With 8 takers on Redis, that took 7.5 round trips
+ * for each tuple.
  *
  * A waiting take has a *ticket* in the store, and is *due* the tuple that the order of all tickets gives it. Mostly the
  * stream of changes shows which tuple that is. Otherwise the watcher makes a *look*: one transaction that reads the
@@ -39,7 +40,10 @@ import { type TakeFailure, Templates } from "./TakerTickets.ts"
 import { TupleAllotments } from "./TupleAllotments.ts"
 import { type Offer, WaitingTakes } from "./WaitingTakes.ts"
 
-/** Most tickets for one look. A look begins again whenever it needs something that is not in memory. */
+/**
+ * The most tickets for one look. It is limited because a look starts over each time it needs data that is not in
+ * memory.
+ */
 const maxTicketsPerLook = 256
 /** Most tickets that one read gets when the watcher begins to follow. */
 const maxTicketsPerRead = 4_096
@@ -76,7 +80,10 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   private readonly takes: WaitingTakes<T>
   private readonly cells: SpaceCells<T>
   private readonly store: StoreShape
-  /** A taker goes on at once and changes `takes`. So it gets its offer only when `takes` has made all. */
+  /**
+   * The offers that `decide` has yet to deliver. A taker that gets its offer continues at once, and changes `takes`. So
+   * offers are collected here until `takes` has made them all.
+   */
   private readonly offers: Array<readonly [nonce: string, Effect.Effect<Offer, TakeFailure>]> = []
   private readonly wakeUps = { decide: makeWakeUp(), look: makeWakeUp(), orphans: makeWakeUp() }
   /**
@@ -86,7 +93,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   private isConsistent = false
   private isFollowing: Deferred.Deferred<void, StoreError> = Deferred.makeUnsafe()
   private isStarted = false
-  /** Fewer after the store has refused a look, because the tuples are large. */
+  /** How many tickets one look covers. It shrinks when the store refuses a look because the tuples are too large. */
   private readonly ticketsPerLook = new StepLimit(maxTicketsPerLook)
 
   /** Groups of takes with equal templates, by template. */
@@ -100,7 +107,10 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.allotments = new TupleAllotments(cells, this.templates)
   }
 
-  /** Waits until every later tuple will be seen. Call it when the take or reader is registered. */
+  /**
+   * Waits until the watcher follows the store, and so will see every later tuple. Register the take or the reader
+   * first.
+   */
   get waitUntilFollowing(): Effect.Effect<void, StoreError> {
     return Effect.suspend(() => {
       this.start()
@@ -108,7 +118,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  /** The fibers of this watcher end with the store, and nothing else would end a wait for them. */
+  /** Fails a wait when the store closes. The watcher's fibers end then, so nothing else would end the wait. */
   unlessClosed(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     return Effect.raceFirst(wait, Deferred.await(this.store.engine.closed))
   }
@@ -129,7 +139,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     })
     return Effect.flatMap(Effect.forkChild(all), (running) =>
       Effect.flatMap(this.untilIdle(), () => {
-        // Whatever begins to wait now needs the next round.
+        // The loops are about to stop. A take or read that begins now must wait until they have started again.
         this.isFollowing = Deferred.makeUnsafe()
         return Effect.flatMap(Fiber.interrupt(running), () => {
           if (!this.isIdle) return this.runWhileNeeded()
@@ -153,7 +163,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     return this.waiting === 0
   }
 
-  /** Takes together with all takes of the same name. */
+  /** Takes a tuple in one transaction with the other takes whose templates have the same key, `name` (`GroupTake`). */
   takeInGroup(
     name: string,
     source: Source<Taken<T> | undefined>
@@ -171,7 +181,10 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     return this.takers.size + this.readers.size
   }
 
-  /** Registers a waiting take. Returns its nonce. The take of a client has its own, and may come in several copies. */
+  /**
+   * Registers a waiting take, and returns its *nonce*: the string that identifies it. A take for a client of a server
+   * brings its own nonce, `ofClient`. The client may retry, so the same nonce may be registered several times.
+   */
   addTake(template: Compiled, ofClient?: string): string {
     const { engine } = this.store
     this.takeCount++
@@ -250,10 +263,13 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     return Effect.forever(outages.retry(followOrTell, () => true))
   }
 
-  /** If the store refuses to be followed, nothing else would end what waits for it. */
+  /**
+   * Handles an error of the stream of changes that is no outage, such as `Denied`. It passes the error on to the
+   * readers and to those in `waitUntilFollowing`, who would otherwise wait for ever.
+   */
   private tellRefusal(error: StoreError): void {
     if (error.isOutage) return
-    // They read the store, and get its error.
+    // Each reader then reads the store itself, and gets the error from there.
     for (const reader of this.readers) reader.lookAgain()
     const before = this.isFollowing
     if (Deferred.isDoneUnsafe(before)) return
@@ -261,7 +277,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     Deferred.doneUnsafe(before, Effect.fail(error))
   }
 
-  /** Reads all tickets, in pages from the version `first` to `last`. */
+  /** Reads all tickets, page by page. `first` and `last` are the versions of the first and the last page. */
   private get readTickets() {
     const { backend } = this.store.engine
     const { start, end } = rangeOf(this.cells.keys.tickets)
@@ -302,7 +318,8 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
         read._tag === "Success" ? [{ cell, key, tuple: read.success }] : []
       )
       this.takes.apply(tickets, changed, readable)
-      // The index tells whether an unreadable tuple may match. If so, the take or read fails.
+      // This process can't match a tuple that it can't read. A look finds out from the index whether the tuple may
+      // match a take, which then fails. The readers below do the same.
       if (readable.length < all.length) this.takes.lookAgain()
       for (const { read } of all) {
         for (const reader of this.readers) {
@@ -313,7 +330,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  /** Runs once for all commits that arrive together. */
+  /** Calls `decide` after each wake-up. Commits that arrive together cause only one. */
   private get decideForever(): Effect.Effect<never> {
     return Effect.forever(Effect.map(Queue.take(this.wakeUps.decide), () => this.decide()))
   }

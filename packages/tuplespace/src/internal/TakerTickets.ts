@@ -87,12 +87,13 @@ export class Templates {
   private readonly failures = new Map<string, TakeFailure>()
   private readonly foreignTemplates = new WeakMap<TicketRecord, Template.Compiled>()
   private readonly predicates: Template.Predicates
-  /** What the sessions begin with whose tickets this process respects. */
+  /** The prefix of the session ids whose tickets this process takes into account. */
   private readonly sessionPrefix: string
 
   /**
-   * `user`: `Capabilities.user`. The process of a server's user can't check the tickets of other users, so it ignores
-   * them, like those whose template it can't match.
+   * `user` is `Capabilities.user`. A process that connects as a user of a server can't read the sessions of other
+   * users, and so can't check whether their tickets are still alive. It ignores these tickets, as it ignores those
+   * whose template it can't match.
    */
   constructor(predicates: Template.Predicates, user?: string) {
     this.sessionPrefix = ownPrefix(user)
@@ -129,7 +130,10 @@ export class Templates {
     return this.ownTemplates.size
   }
 
-  /** Returns `undefined` for a template that only another process can match, or check. */
+  /**
+   * Returns the template of a ticket. Returns `undefined` if this process must ignore the ticket, because it can't
+   * match the template, or because the ticket is another user's.
+   */
   templateOf(record: TicketRecord): Template.Compiled | undefined {
     if (!record.sid.startsWith(this.sessionPrefix)) return undefined
     const decoded = this.ownTemplates.get(record.nonce) ?? this.foreignTemplates.get(record)

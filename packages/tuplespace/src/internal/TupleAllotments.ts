@@ -20,7 +20,7 @@ import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { makeRecord, type Templates } from "./TakerTickets.ts"
 
-/** After so many allotments without another taker ahead, a take reads again, because that is cheaper. */
+/** After so many allotments in a row without another taker ahead, takes go back to the normal way, which is cheaper. */
 const maxLonelyAllotments = 16
 /** How often an allotment reads its position before it gives up. */
 const maxRounds = 8
@@ -45,7 +45,10 @@ export interface TakeRequest<T, A> {
   readonly wanted: (tx: TxView) => number
   /** Takes up to `max` tuples without an allotment. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
-  /** Whether `byRead` passes over the tuples of other takers. Otherwise it stops at them, and an allotment follows. */
+  /**
+   * Whether `byRead` skips the tuples that other takers wait for. Otherwise it stops at the first of them. If it has
+   * taken nothing by then, an allotment may follow.
+   */
   readonly skipsAllotted?: boolean
   /** Takes the tuple of a ticket that was just removed. */
   readonly accept: (tx: TxView, found: Found<T>, ticket: AllotmentTicket) => A
@@ -127,7 +130,8 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const nonce = `${session.id}:${session.nextSlot()}`
       const record = makeRecord(session.id, nonce, request.compiled.fields)
-      // It needn't check the session. If that has ended, observers find the cleanup actions as orphans.
+      // This need not check that the session is open. If it has ended, other processes find the new cleanup actions
+      // without a session, and run them.
       const append = base.operation("allot", (tx) =>
         Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(takers), record))
       )
@@ -138,7 +142,8 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
       return allotment.pipe(
         Effect.onError((cause) => releaseInBackground(base.store, cancel, Exit.failCause(cause))),
-        // The tuples of those ahead may be too large for one reply.
+        // An allotment also reads the tuples of the takers ahead of it, which may be too large for one reply. It then
+        // returns nothing, and the caller takes in the normal way.
         Effect.catchIf(
           ({ reason }) => reason._tag === "LimitExceeded",
           () => Effect.succeed([])

@@ -22,7 +22,7 @@ import { stampOf } from "./SpaceKeys.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
 import type { Templates } from "./TakerTickets.ts"
 
-/** The tuple that a waiting take is due. With the cells, the take needs no read. */
+/** The tuple that a waiting take is due. If the cells of the tuple and the ticket are known, the take needs no read. */
 export interface Offer {
   readonly tupleKey: Key
   readonly tupleCell: Cell | undefined
@@ -45,7 +45,10 @@ interface Take {
 }
 
 export class WaitingTakes<T extends ReadonlyArray<unknown>> {
-  /** Tickets that are due a tuple, and that this process does not serve. A ticket leaves when it is removed. */
+  /**
+   * The tickets that are due a tuple, and whose takes are not of this process. `SpaceWatcher` checks that they still
+   * have a session. A ticket stays here until it is removed from the store.
+   */
   readonly holders = new Map<Key, FoundTicket>()
   private readonly templates: Templates
   private readonly onOffer: (nonce: string, offer: Offer) => void
@@ -100,7 +103,10 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
       if (take.state !== "new" && take.state !== "offered") this.enter(take, "due")
   }
 
-  /** Applies one commit: its changes of tickets, the keys of its changed tuples, and those of them that a take may get. */
+  /**
+   * Applies one commit. `tickets` are its changes of tickets, and `changed` the keys of all tuples that it has added,
+   * changed or removed. `added` has those of these tuples that a take may get now.
+   */
   apply(tickets: ReadonlyArray<KeyChange>, changed: ReadonlyArray<Key>, added: ReadonlyArray<FollowedTuple<T>>): void {
     for (const { after, key } of tickets) {
       this.followed.remove(key)
@@ -125,7 +131,10 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  /** Returns the nonces of up to `max` takes that must look at the store, by their tickets. End the look before the next one. */
+  /**
+   * Begins a look for up to `max` takes that are `due`, and returns their nonces by the keys of their tickets. Call
+   * `endLook` before you begin the next one.
+   */
   beginLook(max: number): ReadonlyMap<Key, string> {
     const look = new Map<Key, string>()
     for (const take of this.due) {
@@ -137,7 +146,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     return look
   }
 
-  /** `pairs` is `undefined` if the look has failed. */
+  /** Applies the pairs that a look has found. `pairs` is `undefined` if the look has failed. */
   endLook(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookedPair<T>> | undefined): void {
     for (const { offer, ticket } of pairs ?? []) {
       const take = this.takeOf(ticket)
@@ -152,8 +161,9 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Whether the feed has shown all matches of a take that has got nothing in a look. Earlier takers are due all these
-   * matches, so they are in `pairs`. `followed` keeps them only once it has seen the take's ticket.
+   * Whether `followed` knows all tuples that match a take which has got nothing in a look. If so, the take can rely on
+   * the feed from now on. Its matches are all due to earlier takers, so they are all in `pairs`. `followed` must also
+   * have the take's ticket already, because otherwise it may drop these tuples.
    */
   private knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
     const hasTicket = this.followed.has(key)
@@ -162,7 +172,9 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     )
   }
 
-  /** Returns the take of a ticket that is due a tuple. Notes the ticket if this process has no such take. */
+  /**
+   * Returns the take of a ticket that is due a tuple. If this process has no such take, adds the ticket to `holders`.
+   */
   private takeOf(ticket: FoundTicket): Take | undefined {
     const take = this.takes.get(ticket.record.nonce)
     if (take?.key === ticket.key) return take

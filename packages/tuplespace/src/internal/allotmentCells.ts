@@ -44,7 +44,8 @@ export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }:
 
 /**
  * Returns whether the template has tickets, and more matches than tickets. An allotment would then get a tuple. The
- * caller has read the first `max` matches, so the first test needs no round trip. Adds nothing to the read set.
+ * caller has already read the first ticket and the first `max` matches, so the early return costs no round trip. Adds
+ * nothing to the read set.
  */
 export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, takers: Takers<T>, max: number): boolean => {
   const [tickets, entries] = [ticketsOf(takers), entriesOf(takers)]
@@ -58,8 +59,8 @@ const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Takers
   cells.keys.entries + templateClass(compiled, true)
 
 /**
- * Reads the queue up to the ticket with the stamp `last`. Takes one trip if it has at most `expected` tickets. Returns
- * `undefined` if the index is not ready, or if there are too many tickets.
+ * Reads the queue up to the ticket with the stamp `last`. That takes one round trip if the queue has at most `expected`
+ * tickets. Returns `undefined` if the index is not ready, or if there are too many tickets.
  */
 export const readQueue = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
@@ -96,11 +97,13 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * Returns the tuples of the allotment's tickets, by the stamp of the ticket. Only these tuples join the read set, together
- * with `keys`, which the caller is about to read.
+ * Returns the tuples of the allotment's tickets (`own`), by the stamp of the ticket. Only these tuples join the read
+ * set. `keys` are fetched in the same round trip, because the caller is about to read them. There are two other
+ * results:
  *
- * - "outdated": another taker has got one of them, or this has removed an expired tuple. Read the queue again.
- * - "irregular": positions don't tell who gets what, because a tuple is unreadable or matches a rival.
+ * - "outdated": another taker has got one of the tuples, or an expired tuple was removed here. Read the queue again.
+ * - "irregular": the positions don't tell who gets what, because a tuple is unreadable, or also matches one of the
+ *   `rivals`.
  */
 export const tuplesFor = <T extends ReadonlyArray<unknown>>(
   tx: TxView,

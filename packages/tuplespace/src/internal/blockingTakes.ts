@@ -123,8 +123,9 @@ const takeIfUnawaited = <T extends ReadonlyArray<unknown>>({ name, cells, compil
   ).pipe(Effect.map((taken) => taken.at(0)))
 
 /**
- * If a take is interrupted in an outage, its transaction ends with `CommitUnknown`. No fiber gets its tuples then. So they
- * go back as soon as the store says that the commit took effect.
+ * Runs a transaction that takes tuples. If the take is interrupted during an outage, the transaction ends with
+ * `CommitUnknown`, and no fiber gets its tuples. This then requeues them in the background, as soon as the store says
+ * that the commit took effect.
  */
 const undoneIfUnknown =
   <T extends ReadonlyArray<unknown>>(cells: SpaceCells<T>): TakingOperation<Taken<T>> =>
@@ -157,6 +158,7 @@ const keepOrRequeue = <T extends ReadonlyArray<unknown>, A extends Taken<T> | Re
 ): StoreEffect<A> => {
   const requeue = (taken: A) => requeueAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>)
   return Effect.flatMap(takeDetached(cells.base.store, restore, taking, requeue), (taken) =>
+    // `restore(Effect.void)` fails if the caller was interrupted during the take. No yield may follow that test.
     Effect.flatMap(withoutYield(Effect.exit(restore(Effect.void))), (exit) =>
       Exit.isSuccess(exit) ? Effect.succeed(taken) : Effect.andThen(requeue(taken), Effect.failCause(exit.cause))
     )
@@ -180,7 +182,7 @@ const requeueAll = <T extends ReadonlyArray<unknown>>(
   return requeueInBackground(cells.base.store, orInParts)
 }
 
-/** Runs a step of a take. If it fails, the tuple that is set aside for this take goes back to its old position. */
+/** Runs a step of a take. If the step fails, this cancels the take, so a tuple that it has leased goes back. */
 const orRequeue = <T extends ReadonlyArray<unknown>, A>(
   cells: SpaceCells<T>,
   cleanupKey: Key,
@@ -241,8 +243,9 @@ const waitInQueue = <T extends ReadonlyArray<unknown>, A>(
         return Effect.void
       const { id } = session
       const cancel = (tx: TxView): void => {
-        // Without `keys`, the ticket may be stored all the same, if the response to its commit was lost. Only then
-        // search by the nonce, which reads all takes of this process.
+        // If `keys` is not set, the response to the ticket's commit may have been lost, and the ticket may be stored
+        // all the same. So search for it by its nonce. That is avoided otherwise, because it reads all takes of this
+        // process.
         if (keys === undefined) cells.cancelByNonce(tx, id, nonce)
         else cells.settle(tx, keys.cleanupKey, "cancelled")
       }
@@ -271,8 +274,8 @@ export const takeWhenDue = <T extends ReadonlyArray<unknown>, A>(
   const takeOffered = ({ ticketCell, tupleCell, tupleKey }: Offer) =>
     operation("receive", (tx) => {
       if (ticketCell !== undefined && tupleCell !== undefined) {
-        // The offer has the cells, so the take needs no read. The cleanup action has the ticket's version, because one
-        // commit has written both.
+        // The offer has the cells, so `assume` puts them into the read set without a read, and the commit validates
+        // them. The cleanup action has the same version as the ticket, because one commit has written both.
         const cleanup = cleanupValue({ kind: "ticket", prefix: ticketKey.slice(0, -stampLength), nonce })
         assume(tx, cleanupKey, { value: cleanup, version: ticketCell.version })
         assume(tx, ticketKey, ticketCell)
@@ -311,7 +314,8 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       )
       const readTuple = cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       const receivedTuple = yield* orRequeue(cells, cleanupKey, restore(readTuple))
-      // This also covers an interruption that comes too late for `orRequeue`, because that closes the scope.
+      // The finalizer ends the lease with the scope. It also handles an interruption that comes after `orRequeue` has
+      // returned, because that closes the scope.
       yield* Effect.addFinalizer((exit) =>
         requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, endOfLease(exit)))
       )
@@ -341,7 +345,10 @@ const leaseTo =
     return cleanupKey
   }
 
-/** Returns the key of the cleanup action that requeues the tuple if the lease ends. */
+/**
+ * Takes a tuple under a lease, and waits for one if need be. Returns the key of the cleanup action that would requeue
+ * it.
+ */
 const takeUnderLease = <T extends ReadonlyArray<unknown>>(
   context: TakeContext<T>,
   restore: Restore

@@ -1,7 +1,9 @@
 /**
  * Takes that a server makes for its clients. A take that waits has a ticket under the client's session, and the client
- * names it by the id of a request. So the client finds its ticket or its tuple again at any server of the store. Unlike
- * in `blockingTakes.ts`, an interruption undoes nothing: the connection may only have broken. The client ends each take.
+ * names it by the id of a request. So the client finds its ticket or its tuple again at any server of the store.
+ *
+ * Unlike in `blockingTakes.ts`, an interruption undoes nothing, because it may only mean that the connection has
+ * broken. The client itself must end each take, by `receive` or `end`.
  */
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
@@ -90,7 +92,10 @@ const takeAt = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, s
   return { cleanupKey, cleanup }
 }
 
-/** Returns the take of a request, `new` if no copy of it has come, or `ended`. */
+/**
+ * Returns the open take of a request. Returns "new" if no copy of the request has arrived before, and "ended" if the
+ * take or its session is over.
+ */
 const find = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, id: RequestId) => {
   tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, id)])
   const request = Sessions.exists(tx, session) ? ClientRequests.find(tx, session, id) : "late"
@@ -98,7 +103,7 @@ const find = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, id:
   return (request === "late" ? undefined : takeAt(tx, cells, session, request.stamp)) ?? "ended"
 }
 
-/** Returns `undefined` while the take waits. */
+/** Returns the tuple that a take has leased, `None` if the take has ended, or `undefined` while it still waits. */
 const tupleAt = <T extends Tuple>(tx: TxView, cells: SpaceCells<T>, cleanupKey: Key) => {
   const received = cells.receivedTuple(tx, cleanupKey)
   if (received === "gone") return Option.none()
@@ -135,7 +140,7 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
   const enqueue = base.operation("wait", (tx) => {
     const take = find(tx, cells, session, id)
     if (take !== "new") return take
-    // `find` has seen the session.
+    // `addTicket` returns `undefined` only if the session has ended, and `find` has just seen that it is open.
     const ticket = cells.addTicket(tx, session, compiled, makeRecord(session.id, nonce, compiled.fields))!
     ClientRequests.record(tx, session, id, ticket.index)
     return ticket

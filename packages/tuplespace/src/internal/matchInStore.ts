@@ -29,8 +29,9 @@ export const plan = <T extends ReadonlyArray<unknown>>(
     first: ({ tuple }, except) => cells.firstWaiter(tx, tuple, templates, except)
   }
   const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, 1)
-  // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. A ticket's key has the prefix of
-  // its index entries (its class), unless an index is new. The second prefetch covers that case.
+  // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. The middle of a ticket's key is
+  // usually the class under which its matches are indexed (`SpaceKeys.ts`). That is not so if the index is new, which
+  // the second prefetch covers.
   tx.prefetch(
     keys,
     keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
@@ -54,8 +55,8 @@ function* ticketsAt(tx: TxView, templates: Templates, keys: ReadonlyArray<Key>):
 }
 
 /**
- * If a predicate throws, or this process can't read a tuple that may match, the template matches nothing more. Its taker
- * fails if it is of this process. Otherwise its own process finds out whether it can go on.
+ * Yields the matches of a ticket. They end early if a predicate throws, or at a tuple that may match and that this
+ * process can't read. If the ticket's take is of this process, it then fails. Otherwise its own process decides.
  */
 function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,
@@ -73,9 +74,9 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * [16] Removes those of the tickets that no session would remove, since each would hold back a tuple for ever. The
- * salvage of a damaged store may have lost the session, and whoever may write to the space can make up a ticket.
- * Returns the keys that are gone.
+ * [16] Removes those of these tickets that have no cleanup action. No end of a session would remove them, so each would
+ * hold back a tuple for ever. Such a ticket can exist because the salvage of a damaged store has lost its session, or
+ * because a writer of the space has made it up. Returns the keys that are gone.
  */
 export const removeOrphans = (tx: TxView, tickets: ReadonlyArray<FoundTicket>): ReadonlyArray<Key> => {
   const cleanupKeyOf = ({ record, stamp }: FoundTicket) => takesPrefix(record.sid) + stamp

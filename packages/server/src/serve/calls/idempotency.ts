@@ -208,7 +208,8 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
       if (text.startsWith(payload)) return yield* decode(text.slice(payload.length), secret, id ?? noId)
       if (text !== "") return Exit.fail(usedKey(name))
       const outcome = yield* next
-      // This kind of failure tells the caller to try again later, so it is not stored under the key.
+      // The function has reached its `retry` or its `timeout`. That tells the caller to try again later, so this
+      // outcome is not stored under the key.
       if (hasGivenUp(outcome)) return outcome
       yield* calls.write(entry, payload + (yield* encode(outcome, secret)), { timeToLive: key.millis })
       return outcome
