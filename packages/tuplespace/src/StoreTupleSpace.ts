@@ -369,8 +369,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.flatMap(this.watcher, ({ readers }) =>
       Effect.map(storedTickets, (tickets) => {
         const reading = [...readers].map(({ shown, stamp }): Interest => ({ takes: false, stamp, template: shown }))
-        const takeFound = tickets.map(({ record, stamp }): Interest => ({ takes: true, stamp, template: record.shown }))
-        return [...reading, ...takeFound].sort((a, b) => a.stamp - b.stamp)
+        const taking = tickets.map(({ record, stamp }): Interest => ({ takes: true, stamp, template: record.shown }))
+        return [...reading, ...taking].sort((a, b) => a.stamp - b.stamp)
       })
     )
   }

@@ -139,7 +139,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
   const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown } = retries
   let isLost = false
   // Why the last copy has failed, in words.
-  let lastLostCommits: string | undefined
+  let lastFailure: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
   const refused = (error: StoreError) => errorAfter(error, isLost, retries)
@@ -168,12 +168,12 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
         : isLost || leaving !== undefined || hasCode(refusal, "StoreLost")
       if (refusal === undefined || !goesOn)
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
-      lastLostCommits = refusal.message
-      retries.onRetry?.(lastLostCommits)
+      lastFailure = refusal.message
+      retries.onRetry?.(lastFailure)
       return Effect.andThen(leaving ?? Effect.void, again)
     }
     refusal = undefined
-    lastLostCommits = whyUnanswered(cause)
+    lastFailure = whyUnanswered(cause)
     const denial = denialOf(cause)
     if (denial !== undefined) return Effect.succeed(Effect.fail(refused(denial)))
     if (wasSent && !wasNotSent(cause)) {
@@ -181,7 +181,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       dated?.freeze()
       onLoss?.()
     }
-    retries.onRetry?.(lastLostCommits)
+    retries.onRetry?.(lastFailure)
     return again
   }
   const next: Effect.Effect<Effect.Effect<A, StoreError>, void> = Effect.matchCauseEffect(copy, {
@@ -193,15 +193,15 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     ? Effect.timeoutOrElse(all, { duration: Math.max(0, millis), orElse: () => again })
     : all
   const ended = Effect.andThen(cutOff ?? Effect.void, () => {
-    lastLostCommits = "the caller's session has ended"
+    lastFailure = "the caller's session has ended"
     return again
   })
   return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
     onSuccess: (result) => result,
     onFailure: () => {
       if (!(endCopy() || isLost))
-        return Effect.fail(refusal ?? notAnswered(tag, lastLostCommits ?? "it could not be sent in time"))
-      const loss = lastLostCommits ?? "its time was over"
+        return Effect.fail(refusal ?? notAnswered(tag, lastFailure ?? "it could not be sent in time"))
+      const loss = lastFailure ?? "its time was over"
       return Effect.fail(unknown?.(loss) ?? notAnswered(tag, loss))
     }
   })
