@@ -43,8 +43,9 @@ const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
   if (SchemaAST.isArrays(ast)) {
     const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
     const given = parse(text)
+    // Each key would begin with an empty tuple.
     const parts = Option.all(
-      Array.isArray(given) ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
+      Array.isArray(given) && given.length > 0 ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
     )
     return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
   }

@@ -52,14 +52,25 @@ const textOf = (position: Position): string => JSON.stringify(position)
  */
 const isOfIndex = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
 
+/** Whether an error says that no key can be the text, which may be too long, or NaN. A value may still have it. */
+const isNoKey = ({ reason }: StoreError) =>
+  reason._tag === "InvalidInput" ||
+  (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))
+
+const nothing: FoundPage = { found: [], next: undefined }
+
 const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {
   const order = yield* orderOf(map, by)
   const { found, next, warning } = yield* Effect.catchIf(
-    pageIn(order, text, { cursor }),
+    Effect.catchIf(
+      pageIn(order, text, { cursor }),
+      (error) => cursor === undefined && isNoKey(error),
+      () => Effect.succeed(nothing)
+    ),
     (error) => by !== "key" && isOfIndex(error),
     (): Effect.Effect<FoundPage> => {
       const warning = `The search has left out the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
-      return Effect.succeed({ found: [], next: undefined, warning })
+      return Effect.succeed({ ...nothing, warning })
     }
   )
   const following = map.orders[map.orders.indexOf(order) + 1]?.by ?? "values"

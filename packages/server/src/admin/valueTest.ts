@@ -11,9 +11,14 @@ const contains = (json: unknown, text: string): boolean =>
     ? !isMask(json) && Object.values(json).some((each) => contains(each, text))
     : String(json).includes(text)
 
+/** Whether some JSON only wraps its `value`: that of `Option.some`, or the mark that names a member of a union. */
+const isWrapper = (json: unknown): json is { readonly value: unknown } =>
+  isNested(json) && "value" in json && (json["_tag"] === "Some" || "$weft" in json)
+
 /** An array has the field if one of its items does. */
 const hasField = (json: unknown, path: ReadonlyArray<string>, text: string): boolean => {
   if (Array.isArray(json)) return json.some((each) => hasField(each, path, text))
+  if (isWrapper(json) && hasField(json.value, path, text)) return true
   const [name, ...rest] = path
   if (name === undefined) return !isNested(json) && String(json) === text
   return isNested(json) && Object.hasOwn(json, name) && hasField(json[name], rest, text)

@@ -1,5 +1,5 @@
 /** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
-import { Array, Effect, Layer, Redacted, Schema } from "effect"
+import { Array, Effect, Layer, Option, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backend, DMap, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
@@ -140,6 +140,29 @@ it("a search names the entries that it can't read", () =>
         rows: [{ id: '"a"', fields: { unreadable: expect.stringContaining("cannot read") } }]
       })
     }).pipe(Effect.scoped, Effect.provide(served({ collections: [notes] })))
+  ))
+
+it("a search finds a field within an Option or a union, and a text that no key can be", () =>
+  run(
+    Effect.gen(function* () {
+      const value = Schema.Struct({
+        text: Schema.String,
+        coupon: Schema.Option(Schema.Struct({ code: Schema.String })),
+        amount: Schema.Union([Schema.String, Schema.BigInt])
+      })
+      const long = "x".repeat(5_000)
+      yield* DMap.indexed("sales", {
+        key: Schema.Tuple([Schema.Number]),
+        value,
+        indexes: { code: { key: Schema.String, of: ({ text }) => [text.slice(0, 1)] } }
+      }).setMany([
+        [[1], { text: `NaN [] ${long}`, coupon: Option.some({ code: "SPRING" }), amount: 5n }],
+        [[2], { text: "", coupon: Option.none(), amount: "6" }]
+      ])
+      for (const text of ["coupon.code=SPRING", "amount=5", "NaN", long, "[]"]) {
+        expect.soft((yield* search("sales", text)).ids, text.slice(0, 20)).toEqual([[1]])
+      }
+    }).pipe(Effect.scoped, Effect.provide(served()))
   ))
 
 it("a step ends early after large values", () =>
