@@ -3,7 +3,7 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
-import { BigDecimal, DateTime, Duration, Effect, Option, Redacted, Result, Schema } from "effect"
+import { BigDecimal, DateTime, Duration, Effect, Exit, Option, Redacted, Result, Schema } from "effect"
 import { afterAll, expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DMap, DQueue, DSet, Migrations, Store } from "@weft/domain"
@@ -99,6 +99,76 @@ it("dates sort by time, and a literal in another format is refused", async () =>
     expect(await keys(`SELECT key FROM events WHERE at > ${time} ORDER BY at`)).toEqual([-5, -6])
   }
   expect(await keys("SELECT key FROM events WHERE at = CAST('2024-03-01T10:00Z' AS TEXT)")).toEqual([])
+})
+
+it("a value is read as its own member of a union, whatever tells the members apart", async () => {
+  const value = Schema.Struct({
+    flagged: Schema.Union([
+      Schema.Struct({ isDone: Schema.Literal(false), at: Schema.Int }),
+      Schema.Struct({ isDone: Schema.Literal(true), at: Schema.DateFromMillis })
+    ]),
+    numbered: Schema.Union([
+      Schema.Struct({ version: Schema.Literal(1), amount: Schema.String }),
+      Schema.Struct({ version: Schema.Literal(2), amount: Schema.BigInt })
+    ]),
+    tagged: Schema.Union([
+      Schema.Tuple([Schema.Literal("text"), key]),
+      Schema.Tuple([Schema.Literal("at"), Schema.Date])
+    ]),
+    trailing: Schema.TupleWithRest(Schema.Tuple([key]), [Schema.Date, key]),
+    exits: Schema.Array(Schema.Exit(Schema.Date, Schema.BigInt, Schema.Defect()))
+  })
+  const [date, text] = [new Date(0), "1970-01-01 00:00:00"]
+  const { rows } = await storeWith(
+    DMap.make("map", { key, value }).set("a", {
+      flagged: { isDone: true, at: date },
+      numbered: { version: 2, amount: 7n },
+      tagged: ["at", date],
+      trailing: ["a", date, date, date.toISOString()],
+      exits: [Exit.succeed(date), Exit.fail(7n)]
+    })
+  )
+  expect(await rows("SELECT * FROM map")).toMatchObject([
+    {
+      flagged: { at: text },
+      numbered: { amount: 7 },
+      tagged: ["at", text],
+      trailing: ["a", text, text, date.toISOString()],
+      exits: [{ value: text }, { cause: [{ error: 7 }] }]
+    }
+  ])
+})
+
+it("refuses to compare a date with what is none, and gives advice that works", async () => {
+  const value = Schema.Struct({ at: Schema.DateFromMillis, note: key })
+  const iso = "2024-03-01T10:00:00Z"
+  const { keys, refusal } = await storeWith(
+    DMap.make("events", { key, value }).set("a", { at: new Date(iso), note: iso })
+  )
+  const where = (condition: string) => `SELECT key, at FROM events WHERE ${condition}`
+  for (const [wrong, advice, right] of [
+    ["at < unixepoch()", "unixepoch(at)", "unixepoch(at) < unixepoch('2025-01-01')"],
+    ['events."at"=1709287200000', "unixepoch(at)", "unixepoch(at) = 1709287200"],
+    ["at = '2024-03-01'", "date(at)", "date(at) = '2024-03-01'"],
+    ["at BETWEEN '2024-02-01' AND '2024-03-01'", "date(at)", "date(at) BETWEEN '2024-02-01' AND '2024-03-01'"],
+    ["at <= '2024-03-01 10:00'", "'2024-03-01 10:00:00'", "at <= '2024-03-01 10:00:00'"],
+    ["at > '2024-03-01T09'", "'2024-03-01 09'", "at > '2024-03-01 09'"],
+    ["at LIKE '2024-03-01T%'", "'2024-03-01 %'", "at LIKE '2024-03-01 %'"],
+    ["at > '2024-03-01 10:30:00+0100'", "'2024-03-01 09:30:00'", "at > '2024-03-01 09:30:00'"]
+  ] as const) {
+    expect(await refusal(where(wrong))).toContain(advice)
+    expect(await keys(where(right))).toEqual(["a"])
+  }
+  expect(await refusal(`WITH e(k, t, n) AS (SELECT * FROM events) SELECT k FROM e WHERE t = '${iso}'`)).toContain(
+    "Write"
+  )
+  for (const correct of [
+    where(`note = '${iso}'`),
+    where(`strftime('%Y', at) = strftime('%Y', '${iso}')`),
+    "SELECT key FROM (SELECT key, date(at) AS at FROM events) WHERE at = '2024-03-01'"
+  ]) {
+    expect(await keys(correct)).toEqual(["a"])
+  }
 })
 
 it("no number loses digits, in any format", async () => {
@@ -256,10 +326,20 @@ it("without --reveal, no secret reaches the output or a file", async () => {
     "SELECT name FROM accounts WHERE pin = 'secret4'",
     "SELECT key FROM pins WHERE pin IN (SELECT pin FROM accounts)",
     "SELECT name FROM pins JOIN accounts USING (pin)",
+    "SELECT name FROM pins NATURAL JOIN accounts",
     "WITH every AS (SELECT * FROM accounts) SELECT pin FROM every"
   ]) {
     expect(await refusal(sql)).toContain("accounts.pin is Redacted")
   }
+  for (const sql of [
+    "SELECT key FROM pins WHERE pin NOT IN tokens",
+    "SELECT key FROM pins WHERE pin IN (SELECT * FROM tokens)",
+    "SELECT pin FROM pins EXCEPT SELECT * FROM tokens",
+    "WITH t(text) AS (SELECT * FROM tokens) SELECT count(*) FROM t WHERE text LIKE 's%'"
+  ]) {
+    expect(await refusal(sql)).toContain("tokens.key is Redacted")
+  }
+  expect(await rows("SELECT name FROM accounts NATURAL JOIN (SELECT 'a' AS key1)")).toEqual([{ name: "A" }])
   expect(await rows("SELECT pins.pin FROM pins, accounts WHERE name = 'A'")).toEqual([{ pin: "1234" }])
   expect(await rows("SELECT name FROM accounts WHERE pin = 'secret4'", "--reveal")).toEqual([{ name: "A" }])
   expect((await query("SELECT cards->>'$[0].number' FROM accounts")).errors).toContain("cards has Redacted parts")

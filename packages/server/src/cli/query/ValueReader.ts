@@ -9,7 +9,7 @@ import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { isMask } from "@weft/domain/core/values/Secrets"
-import type { Shape, ShapeOf } from "@weft/domain/core/values/Shape"
+import { type Shape, type ShapeOf, symbolPrefix } from "@weft/domain/core/values/Shape"
 import { Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { sortable } from "@weft/domain/internal"
 import { hidden, ofBigInt, ofDecimal, ofNumber, ofTime, type Plain } from "./cells.ts"
@@ -54,14 +54,27 @@ interface Part {
   readonly isSecret: boolean
 }
 
+/** A struct or an array, with the JSON of the literals that tell it from the other members of a union. */
+interface Tagged {
+  readonly member: Member
+  readonly tags: ReadonlyArray<readonly [string, string]>
+}
+
+const withTags = (layouts: Layouts, member: Member): Tagged => ({
+  member,
+  tags: [...layouts.tags(member.shape)]
+    .filter(([, literal]) => !literal.startsWith(symbolPrefix))
+    .map(([name, literal]) => [name, literal.replace(/^(-?\d+)n$/, '"$1"')])
+})
+
+const fittingOf = (all: ReadonlyArray<Tagged>, json: object): ReadonlyArray<Tagged> =>
+  all.filter(({ tags }) => tags.every(([name, tag]) => JSON.stringify((json as Schema.JsonObject)[name]) === tag))
+
 export class ValueReader {
   private readonly layouts: Layouts
   private readonly allMembers: ReadonlyArray<Member>
-  /** The structs among the members, each with the fields that tell it from the others. */
-  private readonly structs: ReadonlyArray<{
-    readonly member: Member
-    readonly tags: ReadonlyArray<readonly [string, string]>
-  }>
+  private readonly structs: ReadonlyArray<Tagged>
+  private readonly arrays: ReadonlyArray<Tagged>
   private readonly below = new Map<string, ValueReader>()
 
   static of(shape: Shape): ValueReader {
@@ -72,9 +85,9 @@ export class ValueReader {
     this.layouts = layouts
     const distinct = [...new Map(parts.map((part) => [layouts.resolve(part.shape), part])).values()]
     this.allMembers = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
-    this.structs = this.allMembers
-      .filter(({ shape }) => shape.t === "struct")
-      .map((member) => ({ member, tags: [...layouts.tags(member.shape)].filter(([, tag]) => tag.startsWith('"')) }))
+    const tagged = this.allMembers.map((member) => withTags(layouts, member))
+    this.structs = tagged.filter(({ member }) => member.shape.t === "struct")
+    this.arrays = tagged.filter(({ member }) => member.shape.t === "array")
   }
 
   /** What a value can be if it is not NULL. */
@@ -128,16 +141,22 @@ export class ValueReader {
   private readArray(array: Schema.JsonArray): Plain {
     const decimal = this.has("decimal", "array") ? decimalOfKey(array) : Option.none()
     if (Option.isSome(decimal)) return ofDecimal(decimal.value as BigDecimal.BigDecimal)
-    const arrays = this.allMembers.filter(({ shape }) => shape.t === "array")
-    const named = Math.max(0, ...arrays.map(({ shape }) => (shape as ShapeOf<"array">).elements.length))
+    // Two arrays in a union always have different tags.
+    const [fitting] = fittingOf(this.arrays, array).toSorted((a, b) => b.tags.length - a.tags.length)
+    if (fitting === undefined) return array.map((element) => this.reader("[", () => []).read(element))
+    const { isSecret, shape } = fitting.member
+    const { elements, rest } = shape as ShapeOf<"array">
+    const shapes = [...elements.map((element) => element.shape), ...rest]
+    const choice = this.arrays.indexOf(fitting)
     return array.map((element, i) => {
-      const step = String(Math.min(i, named))
-      return this.reader(`[${step}`, () => partsAt(step, arrays)).read(element)
+      // The first of `rest` is repeated, and the others end the array.
+      const at = i < elements.length ? i : Math.max(elements.length, shapes.length - (array.length - i))
+      return this.reader(`[${choice}.${at}`, () => [{ isSecret, shape: shapes[at]! }]).read(element)
     })
   }
 
   private readObject(object: Schema.JsonObject): Plain {
-    const fitting = this.structs.filter(({ tags }) => tags.every(([name, tag]) => JSON.stringify(object[name]) === tag))
+    const fitting = fittingOf(this.structs, object)
     // A struct of the application may have the same tag as one of Effect's types.
     const isOwn = fitting.some(({ tags }) => tags.length > 0)
     const tag = !isOwn && typeof object["_tag"] === "string" ? object["_tag"] : ""

@@ -4,6 +4,7 @@
  * The store has no code, so a transformed value is known only in its encoded form. But its shape still names the type that
  * the application gets. So a string or a number that stands for a date is a date here, too.
  */
+import * as Record from "effect/Record"
 import { isInt, isRedacted, type Shape, type ShapeOf } from "@weft/domain/core/values/Shape"
 import { kindOf, type Layouts, numberLayout } from "@weft/domain/core/values/ShapeLayout"
 
@@ -81,21 +82,31 @@ const lookOfCoded = (layouts: Layouts, { encoded, storedAs, type: decoded }: Sha
   return isKnown ? { type, form } : undefined
 }
 
-/** The JSON of a `Result` is that of a struct. */
-const structOfResult = ({ of: [success, failure] }: ShapeOf<"declared">): Shape => ({
+const taggedStruct = (fields: Readonly<Record<string, Shape | undefined>>): Shape => ({
   t: "struct",
   fields: {
     _tag: { optional: false, shape: { t: "leaf", kind: "String" } },
-    success: { optional: true, shape: success! },
-    failure: { optional: true, shape: failure! }
+    ...Record.map(fields, (shape) => ({ optional: true, shape: shape! }))
   },
   index: []
 })
 
+const reasonOf = ([error, defect]: ReadonlyArray<Shape>): Shape => taggedStruct({ error, defect })
+
+const causeOf = (of: ReadonlyArray<Shape>): Shape => ({ t: "array", elements: [], rest: [reasonOf(of)] })
+
+/** How the JSON of some of Effect's types looks, given their type parameters. Their shapes don't say it. */
+const jsonShapes = new Map<string, (of: ReadonlyArray<Shape>) => Shape>([
+  ["effect/schema/Result", ([success, failure]) => taggedStruct({ success, failure })],
+  ["effect/schema/Exit", ([value, ...others]) => taggedStruct({ value, cause: causeOf(others) })],
+  ["effect/schema/Cause", causeOf],
+  ["effect/schema/CauseReason", reasonOf]
+])
+
 /** What the JSON of a shape follows, unless that is the shape itself. */
 const encodedOf = (shape: Shape): Shape | undefined => {
-  if (shape.t === "declared" && shape.id === "effect/schema/Result") return structOfResult(shape)
-  return shape.t === "coded" || shape.t === "declared" ? shape.encoded : undefined
+  if (shape.t === "declared") return jsonShapes.get(shape.id)?.(shape.of) ?? shape.encoded
+  return shape.t === "coded" ? shape.encoded : undefined
 }
 
 /** Returns the members of a shape. */

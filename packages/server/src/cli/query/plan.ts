@@ -2,11 +2,11 @@
  * Checks a query before anything is copied, and finds the tables and columns that it names.
  *
  * Weft has no parser of SQL. It prepares the query on empty tables, and watches what SQLite does. The query names a table if
- * it can't be prepared without it. It names a column if renaming that column changes a view of the query. SQLite's authorizer
- * would say the same, but Node 22 does not offer it.
+ * it can't be prepared without it. It names a column if renaming that column changes a view of the query, and all columns
+ * if one more would break that view. SQLite's authorizer can't tell a name from `*`, and Node 22 does not offer it.
  */
 import * as Result from "effect/Result"
-import { ofTime } from "./cells.ts"
+import { wrongDateIn } from "./dateComparisons.ts"
 import { folded, freeName, quoted } from "./names.ts"
 import { createTable, type Database, messageOf } from "./sqlite.ts"
 import type { Column, Table } from "./Table.ts"
@@ -18,7 +18,7 @@ export interface Catalog {
   readonly others: ReadonlyMap<string, string>
 }
 
-/** A table that a query names, with the columns that it names. `*` names none. */
+/** A table that a query names, with the columns that it names. `*` names none, unless their positions matter. */
 export interface Use {
   readonly table: Table
   readonly columns: ReadonlyArray<Column>
@@ -58,11 +58,9 @@ export const plan = (database: Database, catalog: Catalog, sql: string): Result.
           ? "The query has a parameter, such as ? or $name. Write its value into the query."
           : onlySelect
     })
-    const uses = tables.map((table) => ({
-      table,
-      columns: table.columns.filter((column) => mentions(query, column.name) && isNamed(database, view, table, column))
-    }))
-    const refusal = hiddenColumnIn(uses) ?? foreignTimeIn(query, uses)
+    const uses = tables.map((table) => ({ table, columns: namedColumns(database, view, table, query) }))
+    const named = uses.flatMap(({ columns }) => columns)
+    const refusal = hiddenColumnIn(uses) ?? wrongDateIn(query, named)
     return refusal === undefined ? uses : yield* Result.fail(refusal)
   })
 
@@ -72,20 +70,34 @@ const namesOf = (named: ReadonlyArray<{ readonly name: string }>) => named.map((
 const mentions = (query: string, name: string): boolean =>
   name.split(/["'`]/).every((part) => folded(query).includes(folded(part)))
 
-const isNamed = (database: Database, view: string, table: Table, { name }: Column): boolean => {
-  const textOfView = () => database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
-  const before = textOfView()
-  const other = freeName("another column", namesOf(table.columns))
+/** Returns what `look` sees after a change of a table, or `undefined` if the change breaks the view. Undoes the change. */
+const afterChange = (database: Database, table: Table, change: string, look: () => string): string | undefined => {
   database.exec("BEGIN")
   try {
-    database.exec(`ALTER TABLE ${quoted(table.name)} RENAME COLUMN ${quoted(name)} TO ${quoted(other)}`)
-    return textOfView() !== before
+    database.exec(`ALTER TABLE ${quoted(table.name)} ${change}`)
+    return look()
   } catch {
-    // SQLite can't follow the name through USING or `*`. It then refuses, because the view would break.
-    return true
+    return undefined
   } finally {
     database.exec("ROLLBACK")
   }
+}
+
+const namedColumns = (database: Database, view: string, table: Table, query: string): ReadonlyArray<Column> => {
+  const other = quoted(freeName("another column", namesOf(table.columns)))
+  // A NATURAL JOIN compares columns that are not in the text. Only its program shows them.
+  const textAndProgram = () => {
+    const program = database.prepare(`EXPLAIN SELECT * FROM ${quoted(view)}`).all()
+    const text = database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
+    return [text, ...program.map(({ opcode }) => opcode)].join()
+  }
+  // `IN`, `UNION` and `WITH t(a, b)` use the columns of `*` by their positions.
+  if (afterChange(database, table, `ADD COLUMN ${other}`, textAndProgram) === undefined) return table.columns
+  const before = textAndProgram()
+  // SQLite can't follow a new name through USING or `*`, so that breaks the view.
+  const isNamed = (name: string) =>
+    afterChange(database, table, `RENAME COLUMN ${quoted(name)} TO ${other}`, textAndProgram) !== before
+  return table.columns.filter(({ name }) => (mentions(query, name) || mentions(query, "natural")) && isNamed(name))
 }
 
 /** A condition on masks would give a wrong answer. */
@@ -94,22 +106,6 @@ const hiddenColumnIn = (uses: ReadonlyArray<Use>): string | undefined => {
     columns.filter(({ isHidden }) => isHidden).map((column) => `${table.name}.${column.name}`)
   )
   return name && `${name} is Redacted, so the copy would have only a mask for it. To use it, add --reveal.`
-}
-
-/** A literal with a time of day, unless it is the first argument of a function that converts it. */
-const timeLiteral =
-  /(?<!\b(?:cast|date|datetime|julianday|time|timediff|unixepoch)\s*\(\s*)'(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::[\d.]+)?)(Z|[+-]\d\d:\d\d)?'/gi
-
-/** Dates are compared as text. So a time in another format would be right for other days, and wrong within its own. */
-const foreignTimeIn = (query: string, uses: ReadonlyArray<Use>): string | undefined => {
-  if (!uses.some(({ columns }) => columns.some(({ type }) => ["any", "date", "json"].includes(type)))) return undefined
-  for (const [literal, time, zone] of query.matchAll(timeLiteral)) {
-    const millis = Date.parse(`${time!.replace(" ", "T")}${zone ?? "Z"}`)
-    const own = Number.isNaN(millis) ? undefined : ofTime(millis)
-    if (typeof own !== "string" || literal === `'${own}'` || literal === `'${own.replace(/:00$/, "")}'`) continue
-    return `${literal} would not compare rightly with dates, which are text in SQLite's format, in UTC. Write '${own}'. If you mean a string, write CAST(${literal} AS TEXT).`
-  }
-  return undefined
 }
 
 /** The most tables that an error names. */
