@@ -61,12 +61,13 @@ const nothing: FoundPage = { found: [], next: undefined }
 
 const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {
   const order = yield* orderOf(map, by)
+  const page: Read<FoundPage> = Effect.catchIf(
+    pageIn(order, text, { cursor }),
+    (error) => cursor === undefined && isNoKey(error),
+    () => Effect.succeed(nothing)
+  )
   const { found, next, warning } = yield* Effect.catchIf(
-    Effect.catchIf(
-      pageIn(order, text, { cursor }),
-      (error) => cursor === undefined && isNoKey(error),
-      () => Effect.succeed(nothing)
-    ),
+    page,
     (error) => by !== "key" && isOfIndex(error),
     (): Effect.Effect<FoundPage> => {
       const warning = `The search has left out the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
