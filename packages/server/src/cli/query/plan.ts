@@ -2,11 +2,11 @@
  * Checks a query before anything is copied, and finds the tables and columns that it names.
  *
  * Weft has no parser of SQL. It prepares the query on empty tables, and watches what SQLite does. The query names a table if
- * it can't be prepared without it. It names a column if renaming that column changes a view of the query. SQLite's authorizer
- * would say the same, but Node 22 does not offer it.
+ * it can't be prepared without it. It names a column if renaming that column changes a view of the query, and all columns
+ * if one more would break that view. SQLite's authorizer can't tell a name from `*`, and Node 22 does not offer it.
  */
 import * as Result from "effect/Result"
-import { ofTime } from "./cells.ts"
+import { wrongDateIn } from "./dateComparisons.ts"
 import { folded, freeName, quoted } from "./names.ts"
 import { createTable, type Database, messageOf } from "./sqlite.ts"
 import type { Column, Table } from "./Table.ts"
@@ -18,7 +18,7 @@ export interface Catalog {
   readonly others: ReadonlyMap<string, string>
 }
 
-/** A table that a query names, with the columns that it names. `*` names none. */
+/** A table that a query names, with the columns that it names. `*` names none, unless their positions matter. */
 export interface Use {
   readonly table: Table
   readonly columns: ReadonlyArray<Column>
@@ -59,11 +59,9 @@ export const plan = (database: Database, catalog: Catalog, sql: string): Result.
           ? "The query has a parameter, such as ? or $name. Write its value into the query."
           : onlySelect
     })
-    const uses = tables.map((table) => ({
-      table,
-      columns: table.columns.filter((column) => mentions(query, column.name) && isNamed(database, view, table, column))
-    }))
-    const refusal = hiddenColumnIn(uses) ?? foreignTimeIn(query, uses)
+    const uses = tables.map((table) => ({ table, columns: namedColumns(database, view, table, query) }))
+    const named = uses.flatMap(({ columns }) => columns)
+    const refusal = hiddenColumnIn(uses) ?? wrongDateIn(query, named)
     return refusal === undefined ? uses : yield* Result.fail(refusal)
   })
 
@@ -73,24 +71,38 @@ const namesOf = (named: ReadonlyArray<{ readonly name: string }>) => named.map((
 const mentions = (query: string, name: string): boolean =>
   name.split(/["'`]/).every((part) => folded(query).includes(folded(part)))
 
-/**
- * Whether the query names a column. Renames the column for a moment, and looks whether SQLite has rewritten the view.
- */
-const isNamed = (database: Database, view: string, table: Table, { name }: Column): boolean => {
-  const textOfView = () => database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
-  const before = textOfView()
-  const other = freeName("another column", namesOf(table.columns))
+/** Returns what `look` sees after a change of a table, or `undefined` if the change breaks the view. Undoes the change. */
+const afterChange = (database: Database, table: Table, change: string, look: () => string): string | undefined => {
   database.exec("BEGIN")
   try {
-    database.exec(`ALTER TABLE ${quoted(table.name)} RENAME COLUMN ${quoted(name)} TO ${quoted(other)}`)
-    return textOfView() !== before
+    database.exec(`ALTER TABLE ${quoted(table.name)} ${change}`)
+    return look()
   } catch {
-    // SQLite refuses to rename a column that the query reaches through USING or through the `*` of a subquery, because
-    // the view would break. So the query uses it.
-    return true
+    return undefined
   } finally {
     database.exec("ROLLBACK")
   }
+}
+
+/**
+ * Returns the columns of a table that the query names. It renames each column for a moment, and looks whether that changes
+ * the view of the query.
+ */
+const namedColumns = (database: Database, view: string, table: Table, query: string): ReadonlyArray<Column> => {
+  const other = quoted(freeName("another column", namesOf(table.columns)))
+  // A NATURAL JOIN compares columns that are not in the text. Only its program shows them.
+  const textAndProgram = () => {
+    const program = database.prepare(`EXPLAIN SELECT * FROM ${quoted(view)}`).all()
+    const text = database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
+    return [text, ...program.map(({ opcode }) => opcode)].join()
+  }
+  // `IN`, `UNION` and `WITH t(a, b)` use the columns of `*` by their positions.
+  if (afterChange(database, table, `ADD COLUMN ${other}`, textAndProgram) === undefined) return table.columns
+  const before = textAndProgram()
+  // SQLite can't follow a new name through USING or `*`, so that breaks the view.
+  const isNamed = (name: string) =>
+    afterChange(database, table, `RENAME COLUMN ${quoted(name)} TO ${other}`, textAndProgram) !== before
+  return table.columns.filter(({ name }) => (mentions(query, name) || mentions(query, "natural")) && isNamed(name))
 }
 
 /**
@@ -102,28 +114,6 @@ const hiddenColumnIn = (uses: ReadonlyArray<Use>): string | undefined => {
     columns.filter(({ isHidden }) => isHidden).map((column) => `${table.name}.${column.name}`)
   )
   return name && `${name} is Redacted, so the copy would have only a mask for it. To use it, add --reveal.`
-}
-
-/**
- * Matches a string literal with a date and a time of day, unless it is the first argument of a function that converts
- * it.
- */
-const timeLiteral =
-  /(?<!\b(?:cast|date|datetime|julianday|time|timediff|unixepoch)\s*\(\s*)'(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::[\d.]+)?)(Z|[+-]\d\d:\d\d)?'/gi
-
-/**
- * Returns a refusal if the query has a time that is not in SQLite's format. Dates are compared as text. So a literal
- * such as '2030-01-31T07:00Z' would compare correctly with times of other days, but wrongly with those of the same day.
- */
-const foreignTimeIn = (query: string, uses: ReadonlyArray<Use>): string | undefined => {
-  if (!uses.some(({ columns }) => columns.some(({ type }) => ["any", "date", "json"].includes(type)))) return undefined
-  for (const [literal, time, zone] of query.matchAll(timeLiteral)) {
-    const millis = Date.parse(`${time!.replace(" ", "T")}${zone ?? "Z"}`)
-    const own = Number.isNaN(millis) ? undefined : ofTime(millis)
-    if (typeof own !== "string" || literal === `'${own}'` || literal === `'${own.replace(/:00$/, "")}'`) continue
-    return `${literal} would not compare rightly with dates, which are text in SQLite's format, in UTC. Write '${own}'. If you mean a string, write CAST(${literal} AS TEXT).`
-  }
-  return undefined
 }
 
 /** The most tables that an error names. */
