@@ -70,9 +70,12 @@ const addToCounters = `
   for addition_at in 1 .. cardinality(additions) by ${additionFields.length} loop
     change := ${addition.change};
     previous := ${addition.previous};
+    -- The new value of a counter was still null when loadCells ran, so it has counted an absent one as an empty change.
     if old_values[change] is null then
       empty_changes := empty_changes - 1;
     end if;
+    -- If the batch has changed this counter before, go on from that change. Only the last change is written to the
+    -- table.
     if previous > 0 then
       counter := counters[previous];
       change_keys[change] := change_keys[previous];
@@ -182,6 +185,7 @@ const saveClient = (schema: string): string => `
     select array_agg(o.sequence), array_agg(o.outcome) into kept_sequences, kept_outcomes
     from (select unnest(client.sequences) as sequence, unnest(client.outcomes) as outcome) o where sequence >= resolved_below;
   end if;
+  -- An outcome is stored as the version of its commit plus 1. So the new ones begin at head.version + 2.
   update ${schema}.clients
   set revision = revision + 1, used_at = clock_timestamp(), sequence_watermark = greatest(sequence_watermark, resolved_below),
     version_watermark = current_version, sequences = kept_sequences || commit_sequences,
@@ -208,25 +212,27 @@ const saveChanges = (schema: string): string => `
   commit_clients := array_fill(client_name, array[cardinality(commit_sequences)]);`
 
 export const changesSql = (schema: string): string => `
--- Stores a batch whose requests don't depend on each other, and returns no "replies". If one of them would not be committed
--- at a version of its own, it writes nothing and returns no version. The process then calls commit_batch.
+-- Stores a batch whose requests do not depend on each other. It succeeds only if each request is committed at a version
+-- of its own, so it leaves the result replies null. In any other case it writes nothing and returns no version, and the
+-- process then calls commit_batch.
 create or replace procedure ${schema}.commit_changes(
   ${declared([...commitParameters, ...changeParameters, isUsersParameter], commitResults)}
 ) language plpgsql as $$
 declare${syncVariables(schema)}
   is_simple boolean;
-  -- The row of the client, and the outcomes that it still needs.
+  -- The row of the client, and those of its earlier outcomes that the client may still ask for.
   client record;
   kept_sequences bigint[];
   kept_outcomes bigint[];
-  -- The row for the log. "new_values" is an argument, and "change_keys" and "change_versions" are results.
+  -- Columns of the new row of the log. Of the others, new_values is an argument of the procedure, and change_keys and
+  -- change_versions are results.
   commit_clients bytea[];
   old_versions bigint[];
   old_values bytea[];${logVariables}
-  -- By change: where the table has the cell, and the number that a counter gets.
+  -- For each change: the address (ctid) of the row of its cell, and the new number if the cell is a counter.
   cell_rows tid[];
   counters bigint[];
-  -- How many changes have a value neither before nor after them.
+  -- How many changes delete a key that is absent already. sortChanges drops these.
   empty_changes int;
   counter bigint;
   change int;

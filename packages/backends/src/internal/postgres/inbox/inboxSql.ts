@@ -66,7 +66,8 @@ export const hasFenceSql = (schema: string, store: string): string =>
   `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${literal(sqlFence)})`
 
 export const inboxSequenceSql = (schema: string): string => `
--- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
+-- Orders the jobs that SQL adds. Unlike the clock, it cannot be set back. The position of a job begins with the epoch,
+-- so it does no harm if the sequence starts anew in a new epoch, as it does after a move by logical replication.
 create sequence ${schema}.inbox_order;
 `
 
@@ -81,7 +82,8 @@ select head.name as namespace,
   to_timestamp(floor((j->>'addedMillis')::float8) / 1000) as added_at,
   j->>'error' as error
 from ${schema}.stores head, lateral (
-  -- "offset 0" keeps a condition of the caller from reading other cells as JSON.
+  -- OFFSET 0 keeps the planner from merging this subquery with the outer query. Otherwise it could evaluate a condition
+  -- of the caller first, and so try to parse other cells as JSON.
   select key, value from ${schema}.cells
   where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)}
     and value <> ${idValue} offset 0
@@ -128,6 +130,7 @@ begin
     raise 'A job for the queue "%" has an id of % bytes, which is too long for keyBytes. No job was added', queue, octet_length(job_id)
       using errcode = 'program_limit_exceeded';
   end if;
+  -- Once in each transaction, take the lock by which inbox_watermark sees that rows may still appear (see numberBits).
   if current_setting(${hasLockSetting(schema)}, true) is distinct from 'on' then
     perform pg_advisory_xact_lock_shared((${lockPrefixOf(schema)}::bigint << ${numberBits}) + nextval('${schema}.inbox_order')),
       set_config(${hasLockSetting(schema)}, 'on', true);
@@ -155,14 +158,17 @@ revoke all on function ${schema}.add_job from public;
 `
 
 const readInboxSql = (schema: string): string => `
--- Where the positions of this epoch begin, and the lowest one at which a row may still appear.
+-- Returns the version at which the epoch of the store began, the prefix of all positions in this epoch, and the lowest
+-- position at which an open or future transaction may still add a row.
 create or replace function ${schema}.inbox_watermark(namespace text)
 returns table (epoch_version float8, epoch_position text, low_position text)
 language plpgsql security definer set search_path = pg_catalog, pg_temp ${readSettings} as $$
 declare
-  -- This is read before the locks. Whoever has drawn a lower number has its lock by then, or has ended.
+  -- The next number of the sequence. It must be read before pg_locks: a transaction that has drawn a lower number for a
+  -- position has taken its lock before that. So it is either found in pg_locks below, or has ended.
   low bigint := (select last_value + is_called::int from ${schema}.inbox_order);
 begin
+  -- pg_locks shows the 64-bit key of an advisory lock in two halves, classid and objid, and with objsubid = 1.
   select least(low, min(((classid::bigint << 32) | objid::bigint) & ${2 ** numberBits - 1})) into low from pg_locks
   where locktype = 'advisory' and objsubid = 1 and classid::bigint >> ${numberBits - 32} = ${lockPrefixOf(schema)}
     and database = (select oid from pg_database where datname = current_database());
@@ -171,7 +177,7 @@ begin
 end $$;
 revoke all on function ${schema}.inbox_watermark from public;
 
--- For processes that can't listen: whether each range of keys has a row.
+-- Returns for each range of keys whether it has a row. A process that cannot use LISTEN polls its inboxes with this.
 create or replace function ${schema}.read_inboxes(namespaces text[], starts bytea[], ends bytea[]) returns boolean[]
 language plpgsql stable ${readSettings} as $$
 begin

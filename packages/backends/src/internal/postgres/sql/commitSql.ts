@@ -38,7 +38,8 @@ const range = field("program", "cursor_at", rangeFields)
 const setting = field("settings", "1", settingFields)
 
 const variables = (schema: string): string => `
-  -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
+  -- The current request: its number, counted from 1, and the index in the program at which it begins. cursor_at is the
+  -- index of the read, range or write of that request that is handled next.
   request int := 0;
   request_at int;
   request_client int;
@@ -46,30 +47,34 @@ const variables = (schema: string): string => `
   request_base bigint;
   next_request_at int := 1;
   cursor_at int;
-  -- By request: the version at which it was committed, or null.
+  -- For each request, the version at which it was committed. Null if it was not committed.
   committed_at bigint[];
-  -- The client of the request, and its outcomes. "client_blob" is where "blobs" has its name.
+  -- The row of the client that has sent the current request, and the outcomes of its requests, including those of this
+  -- batch. The name of the client is blobs[client_blob].
   client ${schema}.clients;
   client_blob int := 0;
   client_sequences bigint[];
   client_outcomes bigint[];
-  -- No outcome of the client has a higher sequence.
+  -- An upper bound of the sequences in client_sequences. A request with a higher sequence has no outcome yet.
   max_sequence bigint;
   is_client_used boolean := false;
   must_forget boolean := false;
   outcome bigint;
-  -- The checks that have failed, as the reply lists them, and the first request without effect that they depend on.
+  -- conflicts has three numbers for each read or range of the request that has changed, as the reply lists them. If the
+  -- request has read the writes of earlier requests that were not committed, depends_on is the first of those.
   conflicts bigint[];
   depends_on int;
   expected bigint;
   is_changed boolean;
   start_key bytea;
   end_key bytea;
-  -- By the blob of a checked range's start: the blob of its end, and how many of the batch's first changes are outside it.
+  -- What countChangesOutside remembers of each range that was checked: where blobs has its end, and how many changes at
+  -- the beginning of the batch lie outside it. Both arrays are indexed by where blobs has the start of the range.
   range_ends int[];
   changes_outside int[];
   outside_count int;
-  -- The row for the log. "change_keys" and "change_versions" are also results.
+  -- The columns of the new row of the log. Two more, change_keys and change_versions, are declared as results of the
+  -- procedure.
   commit_count int := 0;
   commit_clients bytea[];
   commit_sequences bigint[];
@@ -114,7 +119,9 @@ const checkId = (schema: string): string => `
         client_blob := request_client;
         select * into client from ${schema}.clients
         where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
-        -- If the table was emptied, a request that is sent again would look new. So all its clients count as forgotten.
+        -- The client is unknown. If the store has had clients and now has none, somebody has emptied the table, and a
+        -- request that is sent again would look new. So raise the version watermark, as if the store had forgotten them
+        -- all.
         if client.revision is null and head.has_clients then
           if not exists (select from ${schema}.clients where store = head.id) then
             update ${schema}.stores set has_clients = false, version_watermark = head.version where id = head.id
@@ -123,15 +130,19 @@ const checkId = (schema: string): string => `
         end if;
         client_sequences := client.sequences;
         client_outcomes := client.outcomes;
+        -- If the client has an outcome for this sequence or a higher one, the highest possible bound makes all its
+        -- requests in this batch search for their outcome.
         max_sequence := case when request_sequence <= any (client_sequences) then ${Number.MAX_SAFE_INTEGER} else request_sequence - 1 end;
         is_client_used := false;
       end if;
-      -- Nearly all requests have a new id, and skip the search.
+      -- Search for an earlier outcome only if the id may be known or forgotten. Nearly all requests have a new id.
       if request_sequence <= max_sequence or request_sequence < client.sequence_watermark or request_base < head.version_watermark then
         outcome := client_outcomes[array_position(client_sequences, request_sequence)];
         if outcome is not null and request_sequence >= client.sequence_watermark then
-          -- The first copy may still wait for its standby. The write makes this reply wait, too. The lock keeps further copies
-          -- from using up the sessions of the server meanwhile.
+          -- This request was sent before, and its first call may still be waiting for a synchronous standby. Writing
+          -- the row of the client makes this reply wait for the standby, too. The batch keeps the lock of the store
+          -- meanwhile, so that further copies of the request time out at the lock instead of using up the sessions of
+          -- the server.
           is_client_used := true;
           keeps_lock := true;
           if outcome > 0 then
@@ -161,6 +172,9 @@ const checkId = (schema: string): string => `
 const checkReads = `
     for read_at in cursor_at .. cursor_at + ${request.reads} * ${readFields.length} - 1 by ${readFields.length} loop
       continue when ${read.after} = 0 and ${read.version} = cell_versions[${read.slot}];
+      -- If the key was read from an earlier request of this batch, its version was not known yet. The program then has
+      -- the result of existsAfter.ts instead: 1 if that request leaves the key present, -v if it does so only when it
+      -- is committed at version v, and otherwise 0. expected becomes null if that request was not committed.
       expected := case
         when ${read.after} = 0 then ${read.version}
         when committed_at[${read.after}] is null then null
@@ -209,7 +223,10 @@ const checkRanges = (schema: string): string => `
     for i in 1 .. ${request.ranges} loop
       start_key := blobs[${range.start}];
       end_key := blobs[${range.end}];
-      -- First the store before the batch. The changes of the batch after the version "expected" remain to be checked.
+      -- First check the commits before this batch, in the log. If the log does not reach back to the version at which
+      -- the range was read, or the store has not reached that version, compare the entries of the range instead.
+      -- Afterwards, only changes of this batch remain to be checked: those whose version is above the variable
+      -- expected.
       expected := ${range.version};
       if expected < greatest(head.log_start, head.version - ${setting.recentCommits})
         or expected > (case when ${range.after} = 0 then current_version else head.version end)
@@ -226,6 +243,8 @@ const checkRanges = (schema: string): string => `
       else
         is_changed := false;
       end if;
+      -- Now check the earlier requests of this batch. If the range was read on top of some of them, those that may
+      -- write in it must have been committed, and only the changes of later requests are conflicts.
       <<within_batch>>
       begin
         exit within_batch when is_changed;
@@ -255,6 +274,8 @@ const checkRanges = (schema: string): string => `
 const commitWrites = `
         for w in first_write .. written_count loop
           slot := written_slots[w];
+          -- Skip a key that this request has written before, and a key that is absent both before and after the
+          -- request.
           continue when cell_versions[slot] = current_version + 1 or (cell_values[slot] is null and cell_versions[slot] = 0);
           change_count := change_count + 1;
           change_requests[change_count] := request;
@@ -265,6 +286,7 @@ const commitWrites = `
           new_values[change_count] := cell_values[slot];
           cell_versions[slot] := case when cell_values[slot] is null then 0 else current_version + 1 end;
         end loop;
+        -- The request gets a version of its own only if it has changed a cell.
         if change_requests[change_count] = request then
           current_version := current_version + 1;
           commit_count := commit_count + 1;

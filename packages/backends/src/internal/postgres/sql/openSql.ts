@@ -66,7 +66,8 @@ const requireOwnTables = (schema: string): string => {
   return `if exists (select from pg_subscription_rel where srrelid in (${tables.join(", ")})) then
     raise 'a subscription of logical replication fills its tables' using errcode = '${sqlStates.subscriber}';
   end if;
-  -- A restore adds the primary key of a table after its rows.
+  -- A restore adds the primary key of a table after its rows. So a missing one means that a restore is running, or has
+  -- failed.
   if (select count(*) from pg_index where indisprimary and indrelid in (${tables.join(", ")})) < ${tables.length} then
     raise 'a table has no primary key' using errcode = '${sqlStates.restoring}';
   end if;
@@ -123,7 +124,8 @@ export interface OpenedRow {
 }
 
 const openStore = (schema: string): string => `
--- Describes a store, after begin_epoch if that has work to do. Otherwise it takes no lock, and writes nothing.
+-- Returns the version and the identity of a store. It first calls begin_epoch if the store is missing, shows a loss, or
+-- is not in a late enough epoch. Otherwise it takes no lock, and writes nothing.
 create or replace function ${schema}.open_store(
   namespace text, seen bigint, seen_place text, above bigint, restart_epochs bigint,
   out store_version float8, out store_place text, out epoch_bounds float8[], out origin bytea, out server_name text,
@@ -138,13 +140,17 @@ begin
     is_new := ${schema}.begin_epoch(namespace, seen_place, above, restart_epochs);
     select * into head from ${schema}.heads where name = namespace;
   end if;
+  -- Report the durable version, but not a lower one than the process has seen, if the store has that commit. Otherwise
+  -- the process would take the commit for lost.
   store_version := case when seen between head.durable and head.version then seen else head.durable end;
   store_place := head.place;
   epoch_bounds := head.past_epochs || head.epoch_start;
   origin := ${findCell(schema, "value", `decode('${Buffer.from(originKey, "latin1").toString("hex")}', 'hex')`)};
   server_name := ${serverNameSql};
   created_seconds := date_part('epoch', head.created);
-  -- The copy of a stopped server stays in its epoch, so it gives out the same versions as its original.
+  -- Whether this server has itself written the version that the process has seen, since its last start. A copy of a
+  -- stopped server shows no loss and stays in its epoch, so it gives out the same versions as its original, for other
+  -- commits. The process notices that by this result, if it has seen the version on another server (KnownStore.ts).
   has_made_seen := (seen > head.log_start and head.is_marked and (
     select written > pg_postmaster_start_time() from ${schema}.log
     where store = head.id and version >= seen order by version limit 1
@@ -153,7 +159,9 @@ end $$;
 `
 
 export const openSql = (schema: string): string => `
--- Changes with a promotion, a point-in-time recovery, a copy of the database, or a copy of the rows of a store.
+-- Returns a text that says where the store is: its database, the table and the transaction that its witness was written
+-- in, and the timeline of the write-ahead log. A plain restart keeps the text. A promotion, a point-in-time recovery, a
+-- copy of the database, or a copy of the rows of the store changes it.
 create or replace function ${schema}.timeline(namespace text) returns text language plpgsql as $$
 declare
   place text := (select oid from pg_database where datname = current_database())
@@ -165,8 +173,9 @@ exception when insufficient_privilege or feature_not_supported or object_not_in_
   return place;
 end $$;
 
--- Takes the lock of a store until the transaction ends. Creates the store if there is none, and returns whether it has.
--- Begins an epoch if the store may have lost commits, or is not yet in an epoch after that of the version "above".
+-- Creates the store if there is none, and returns true in that case. Begins an epoch if the store may have lost
+-- commits, or if its epoch is not yet later than that of the version in the third argument. It keeps the lock of the
+-- store until the transaction ends.
 create or replace function ${schema}.begin_epoch(namespace text, seen_place text, above bigint, restart_epochs bigint)
 returns boolean language plpgsql as $$
 declare
@@ -176,7 +185,7 @@ declare
   is_new boolean;
 begin
   ${requireReadCommitted}
-  -- A new epoch is visible without a receipt.
+  -- Readers see a new epoch at once, without waiting for a receipt. So this transaction must commit synchronously.
   perform ${setLockTimeout(storeTimeout)}, ${takeLock(schema)}, ${setLockTimeout(tableTimeout)}, ${requireSync};
   select * into head from ${schema}.heads where name = namespace;
   if ${needsNoEpoch} then
@@ -186,20 +195,27 @@ begin
 
   ${requireOwnTables(schema)}
 
-  -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
+  -- The first version of the next epoch, as in Version.nextEpoch: the number within the epoch comes from the clock.
+  -- That also holds for a new store, because the server may have lost an earlier store of this name, whose versions
+  -- must not be given out again.
   first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli}
     + (least((greatest(above, head.version) >> ${epochShift}) + 1, ${maxEpoch}) << ${epochShift});
-  -- The last epoch skips the lost versions instead. The clock makes two starts of one copy differ.
+  -- No epoch can follow the last one. So the store stays in it, and skips more versions than it can have lost. The part
+  -- from the clock makes the versions differ if the same backup is started twice.
   if head.version >> ${epochShift} = ${maxEpoch} then
     first_version := head.version + ${maxLostCommits} + first_version % ${maxLostCommits};
   end if;
-  -- Only the mark is gone. A crash or the sleep of a hosted database does that, and loses nothing. But so does the start
-  -- of a base backup. So it begins an epoch, unless that happens so often that the epochs would run out.
+  -- is_restart says that the mark is gone, and that nothing else shows a loss. That happens after a crash, or when a
+  -- hosted database wakes up, and then no commit is lost. But it also happens when a base backup is started, which does
+  -- lose commits. So a restart begins an epoch, too, unless restarts are so frequent that the epochs would run out. The
+  -- store may spend restart_epochs on them at once, and gets one back each week. Beyond that, it only gets a new mark.
   is_restart := head.is_marked is null and head.has_log and ${isAbove}
     and head.timeline = ${schema}.timeline(namespace);
   if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
     first_version := head.epoch_start;
   else
+    -- Try random ids until one is free. The two lowest bits are set, so that the two numbers below an id are free for
+    -- the large values and the receipts of the store.
     while head.id is null loop
       insert into ${schema}.stores (id, name, epoch_start, log_start)
       values (hashtext(gen_random_uuid()::text) | 3, namespace, first_version, first_version)
@@ -209,7 +225,9 @@ begin
   end if;
   delete from ${schema}.marks where store = head.id;
   insert into ${schema}.marks select head.id, first_version, oid, xmin from pg_database where datname = current_database();
-  -- Within a savepoint, xmin is not the id of the whole transaction.
+  -- The mark records the table and the transaction in which it was written, so that the view heads can tell it from a
+  -- copy. This copies the xmin of the row, because within a savepoint that differs from the id of the whole
+  -- transaction.
   update ${schema}.marks set written_in = tableoid, written_by = xmin where store = head.id;
   return is_new;
 end $$;
@@ -226,6 +244,7 @@ begin
   perform ${takeLock(schema)};
   delete from ${schema}.stores where name = namespace returning id into dropped;
   delete from ${schema}.turns where name = namespace;
+  -- The witness has the id of the store, too. So its rows are found even if the table stores was emptied.
   delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
 ${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
   delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});

@@ -177,9 +177,11 @@ export const readResults: Columns = Object.entries({
 })
 
 const readCells = (schema: string): string => `
--- Reads keys and ranges. Without ranges, their arguments are null.
--- A negative limit reads its range from the end. The "found" arrays have an element for each
--- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
+-- Reads keys and ranges. If there are no ranges, their arguments are null. A range with a negative limit is read from
+-- its end.
+-- The results whose names begin with found have one element for each cell that was found. found_positions says what the
+-- cell answers: n for the nth key, and -n for the nth range. The value of a key is null if the process has it already,
+-- which it says by sending the same version in known_versions.
 create or replace function ${schema}.read_cells(
   ${declared(readParameters, readResults)}
 ) language plpgsql stable ${readSettings} as $$
@@ -191,10 +193,12 @@ begin
     return;
   end if;
   is_overdue := ${isOverdue};${loadUndo(schema, mayBeRead)}
+  -- From here on, the function treats the durable version as that of the store, and so hides the later commits.
   head.version := head.durable;
   store_version := head.version;
   ${loadMissedKeys(schema)}
-  -- The process may have a cell of a lost commit, whose version another commit has got since.
+  -- If the read cache is from an earlier epoch, it may have a cell of a lost commit, and another commit may have got
+  -- the same version since. So ignore the versions that the process knows, and send all values.
   if cached < head.epoch_start then
     known_versions := null;
   end if;
@@ -222,9 +226,9 @@ const findExpiring = (schema: string): string => `
     end if;`
 
 const readLog = (schema: string): string => `
--- Returns one page of the log after a version: the keys on some channels, the old values on those that are also in
--- "old_channels", and the new ones on those in "new_channels". The last row has the version at which the page ends, and may
--- have no commits.
+-- Returns one page of the log after after_version, with a row for each batch that has changed a key on one of the
+-- channels. A change comes with its old value if the key is also on old_channels, and with its new value if it is also
+-- on new_channels. In the last row, last_version is the version at which the page ends. That row may have no commits.
 create or replace function ${schema}.read_log(
   namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], wake_keys bytea[],
   old_channels bytea[], old_wake_keys bytea[], new_channels bytea[], new_wake_keys bytea[], safe_bytes bigint
@@ -269,12 +273,14 @@ begin
       ) c;
       if ${hasReference("old_values")} or ${hasReference("new_values")} then
         if (select sum(${sizeOf("v")}) from unnest(old_values || new_values) v) > ${maxBatchValueBytes} then
+          -- The values are too large to send. Report that the log begins after this batch, so the stream gets a Gap.
           log_start := batch.version;
           exit;
         end if;
         old_values := ${valuesOf(schema, "old_values")};
         new_values := ${valuesOf(schema, "new_values")};
       end if;
+      -- Return the client, the sequence and the time only of those commits that have changed a wanted key.
       select array_agg(c.client order by c.n), array_agg(c.sequence order by c.n), array_agg(c.time order by c.n)
       into clients, sequences, times
       from unnest(batch.clients, batch.sequences, batch.times) with ordinality c(client, sequence, time, n)

@@ -54,7 +54,7 @@ export const trimReceipts = (schema: string): string => `
       where store = ${receiptStoreOf("head.id")} and key >= int8send(head.log_start) and key < int8send(head.durable + 1);`
 
 export const undoVariables = `
-  -- The durable cells that later commits have replaced or deleted.
+  -- The cells as they were at the durable version, for the keys that later commits have replaced or deleted.
   undo_keys bytea[];
   undo_versions bigint[];
   undo_values bytea[];`

@@ -65,8 +65,10 @@ end;`
  * table `marks`.
  */
 const headsSql = (schema: string): string => `
--- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
--- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.
+-- A row here, the mark of a store, shows that the store has lost no commit. PostgreSQL empties an unlogged table after
+-- a crash, a promotion or a physical restore, and does not replicate it. But a dump or a copy of the database does
+-- include the row. So the last four columns say in which database, table and transaction it was written, and a copy
+-- does not count.
 create unlogged table ${schema}.marks (
   store int primary key,
   epoch_start bigint not null,
@@ -76,8 +78,9 @@ create unlogged table ${schema}.marks (
   written_by xid
 );
 
--- Each store with its version. Readers see it at the version "durable".
--- "is_marked" is null if the mark is gone, and false if it is a copy.
+-- One row for each store. Commits are validated at the version in the column version, and readers see the store at the
+-- one in durable. is_marked is null if the mark of the store is gone, and false if the mark is a copy or of another
+-- epoch. has_cells says whether the table cells has the witness of the store.
 create view ${schema}.heads as
 select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
   ${durableVersion(schema)} as durable, l.written, l.writer,
@@ -85,7 +88,9 @@ select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.versio
   exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
   (
     select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
-      -- CREATE DATABASE can be given the oid of a dropped one, and then only xmin differs. But each GRANT changes xmin, too.
+      -- The oid alone does not identify the database: CREATE DATABASE can be given the oid of a dropped one, and then
+      -- only the xmin of its row in pg_database differs. But a GRANT on the database changes that xmin, too. So xmin is
+      -- compared only if the database still has its default rights (datacl is null).
       select from pg_catalog.pg_database d
       where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
     ) from ${schema}.marks m where m.store = s.id
@@ -98,7 +103,8 @@ left join lateral (
 `
 
 const tablesSql = (schema: string): string => `
--- A view, so that TRUNCATE and a dump without data keep the number.
+-- The format of the tables and functions. It is a view and not a table, so that the number survives TRUNCATE and a dump
+-- without data.
 create view ${schema}.format as select 0 as version;
 
 -- One row for each store. Few commits update it.
@@ -117,9 +123,12 @@ create table ${schema}.stores (
   restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
 );
 
--- Each store also has a witness here, under the store 0: its name, the start of its epoch, and its id. The witness tells
--- an empty store from one whose cells were removed. A value that begins with the byte 255 is a reference: the key of a row
--- under the number before that of the store, which has the value itself. The number before that has the receipts.
+-- The cells of all stores. The table also has three other kinds of rows, which the column store tells apart:
+-- - Under 0, each store has a witness: its name as the key, the start of its epoch as the version, and its id as the
+-- value. If the witness is missing, the table was emptied, and the store must not be read as an empty one.
+-- - Under the id of a store minus 1 are its large values. The cell of such a value has only a reference, which begins
+-- with the byte 255 and is the key of the row with the value (largeValues.ts).
+-- - Under the id minus 2 are its receipts, the rows that prove a version durable (receiptsSql.ts).
 create table ${schema}.cells (
   store int not null,
   key bytea not null,
@@ -155,7 +164,9 @@ create table ${schema}.log (
 ) with (${vacuumOften});
 ${compressionSql(schema)}
 
--- The outcomes of each client's requests. A batch replaces the row by one of the next revision, for the same reason.
+-- The outcomes of the requests of each client. A batch replaces the row by one with the next revision, which is a part
+-- of the primary key. If the key stayed the same, each write would get slower while any transaction on the server stays
+-- open.
 create table ${schema}.clients (
   store int not null,
   name bytea not null,
@@ -200,7 +211,7 @@ declare
   installed int := 0;
 begin
 perform pg_advisory_xact_lock(hashtext('weft'), hashtext('${name}'));
--- "if not exists" would need the right to create schemas even if this one is there.
+-- CREATE SCHEMA IF NOT EXISTS would need the right to create schemas even if this one exists. So ask the catalog first.
 if not exists (select from pg_namespace where nspname = '${name}') then
   create schema ${schema};
 end if;

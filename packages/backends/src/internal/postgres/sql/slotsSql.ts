@@ -16,20 +16,23 @@ import { findCell, replaceCell } from "./cellsSql.ts"
 const maxUnsavedWrites = 32
 
 export const slotVariables = `
-  -- By slot, beside "keys": the cells as the requests so far have left them. An absent one has 0 and null.
+  -- The cell of each slot, as the requests so far have left it. Its key is keys[slot]. An absent cell has the version 0
+  -- and the value null.
   cell_versions bigint[];
   cell_values bytea[];
-  -- Where the table has each cell. Null if it has none. No other transaction moves a row meanwhile.
+  -- For each slot, the address (ctid) of its row in the table, or null if it has no row. No other transaction moves a
+  -- row while this batch has the lock of the store.
   cell_rows tid[];
-  -- Whether the batch has saved the cell since then, which has moved it.
+  -- For each slot, whether the batch has saved the cell since it looked up that address. The address is then outdated.
   is_saved boolean[];
   slot int;
-  -- By write of the batch: its slot, and the value before it. By slot: its last write.
+  -- The writes of the batch are numbered from 1. For each write, written_slots has its slot, and overwritten has the
+  -- value that it has replaced. For each slot, last_writes has the number of its last write.
   written_count int := 0;
   written_slots int[];
   overwritten bytea[];
   last_writes int[];
-  -- The first write of the current request, and the last write that the table has.
+  -- The number of the first write of the current request, and that of the last write that was saved in the table.
   first_write int := 1;
   saved_count int := 0;
   must_save boolean;
@@ -38,13 +41,14 @@ export const slotVariables = `
   deleted_slots int[];
   updated_slots int[];
   inserted_slots int[];
-  -- A hash table of the first "hashed_count" keys: the first slot of each bucket, and by slot the next one.
+  -- A hash table in which findSlot looks up new_key. It has the first hashed_count keys. Each bucket is a linked list
+  -- of slots: buckets has its first slot, and next_in_bucket leads from each slot to the next.
   new_key bytea;
   hashed_count int := 0;
   bucket int;
   buckets int[];
   next_in_bucket int[];
-  -- Cells that have no slot yet.
+  -- The cells that the last statement has loaded for a range or for the targets of a take, before they get slots.
   loaded_keys bytea[];
   loaded_versions bigint[];
   loaded_values bytea[];
@@ -101,6 +105,7 @@ const savedVersion = "case when last_writes[s] >= first_write then current_versi
 
 /** Saves the last write of each slot. A row that was loaded needs no second search of the index. */
 export const saveCells = (schema: string): string => `
+    -- An earlier save of this batch has moved or deleted some rows, so look up their addresses again.
     if is_saved is not null then
       for w in saved_count + 1 .. written_count loop
         continue when is_saved[written_slots[w]] is not true;

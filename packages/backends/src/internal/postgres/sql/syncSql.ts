@@ -17,14 +17,17 @@ import { endTurn } from "./turnsSql.ts"
 export const syncVariables = (schema: string): string => `
   head ${schema}.heads;
   current_version bigint;
-  -- Other SQL sees the rows of a user's transaction without a receipt, so that transaction must commit synchronously.
+  -- Whether the batch is one synchronous transaction, which keeps the lock of the store during its sync. That is always
+  -- so within a transaction of the user (is_users). Other SQL does not wait for receipts, and would otherwise see the
+  -- rows of the user before they are durable.
   keeps_lock boolean := is_users;
-  -- An assignment costs less than PERFORM.
+  -- Gets the results of functions that are called only for their effect. An assignment costs less than PERFORM.
   ignored text;`
 
 /** Takes the lock, and sets `head`. No process would send the transaction of a user again, so it waits longer for a table. */
 export const beginBatch = (schema: string): string => `
-  -- A snapshot from before the lock would hide the last commits.
+  -- At a stricter isolation level, the snapshot would be from before the wait for the lock, and would hide the last
+  -- commits. So end this transaction, which has done nothing yet, and begin one at READ COMMITTED.
   if current_setting('transaction_isolation') <> 'read committed' then
     commit;
     set transaction isolation level read committed;
@@ -58,10 +61,13 @@ const needsSync = "(current_version > head.durable or pg_current_xact_id_if_assi
 export const endBatch = (schema: string): string => `
   if keeps_lock or ${isOverdue} or not ${needsSync} then
     ignored := ${requireSync};
+    -- A batch that keeps the lock and has added a row to the log needs no receipt, because that row serves as one.
     if not (keeps_lock and current_version > head.version) and ${needsSync} then${writeReceipt(schema)}
     end if;${completeResults(schema)}
     return;
   end if;
+  -- Commit the batch without waiting for the disk, which frees the lock. A second transaction writes the receipt. If
+  -- that fails, the batch stays applied, so the error gets a code that tells the process so.
   ignored := set_config('synchronous_commit', 'off', true);
   commit and chain;
   begin

@@ -18,7 +18,8 @@ const lease = `interval '${turnLeaseMillis} milliseconds'`
 const callsPerSweep = 256
 
 export const turnsTableSql = (schema: string): string => `
--- Who has the turn on which keys. A lookup passes only the rows of the last second, however long deleted ones stay.
+-- Which client has the turn on which keys, and until when. The primary key orders the turns of a store by that time. So
+-- a lookup passes only the rows that have not expired, however many older deleted rows the index still has.
 create unlogged table ${schema}.turns (
   name text collate "C" not null, -- of the store
   until timestamptz not null,
@@ -49,14 +50,16 @@ const turnParameters = [
 ] as const
 
 export const turnsSql = (schema: string): string => `
--- Ends the turn of a client. Others must see that before the client waits for its next one.
+-- Ends some turns of a client. This is a function of its own, because the other clients must see the end before this
+-- client waits for its next turn.
 create or replace function ${schema}.end_turn(namespace text, turn_client bytea, ended_slots bigint[]) returns void
 language plpgsql ${readSettings} as $$
 begin
   ${endTurn(schema)}
 end $$;
 
--- Waits for a turn, and then calls read_cells, which gets a new snapshot.
+-- Waits for a turn, and then calls read_cells. That call gets a new snapshot, so it sees what was committed during the
+-- wait. If the wait takes too long, the function reads all the same, and has_turn is false.
 create or replace function ${schema}.read_in_turn(
   ${declared([...readParameters, ...turnParameters], [...readResults, ["has_turn", "boolean"]])}
 ) language plpgsql ${readSettings} as $$
@@ -66,6 +69,7 @@ declare
 begin
   begin
     perform ${setLockTimeout(`'${maxTurnWaitMillis}ms'`)};
+    -- All calls take their locks in the same order, so that they cannot deadlock.
     perform pg_advisory_xact_lock(id)
     from (select distinct hashtextextended(namespace || encode(k, 'hex'), '${schema}.turns'::regclass::int) as id from unnest(turn_keys) k order by id) ids;
     has_turn := true;
@@ -78,7 +82,8 @@ begin
     checked := clock_timestamp();
     exit when not exists (select from ${othersTurns(schema, "checked")} and t.keys && turn_keys);
     has_turn := checked < statement_timestamp() + interval '${maxTurnWaitMillis} milliseconds';
-    -- That is a millisecond at least. A long turn costs fewer looks.
+    -- Sleep for a sixteenth of the time that this loop has waited so far, so that a long wait needs fewer queries.
+    -- pg_sleep rounds the time up to a millisecond.
     perform pg_sleep(date_part('epoch', checked - first_since) / 16 + 0.0001);
   end loop;
   if has_turn then

@@ -32,7 +32,7 @@ const setting = field("settings", "1", settingFields)
 const maxWritesAfterFront = 512
 
 export const writeVariables = `
-  -- By slot: the last request that has appended it.
+  -- For each slot, the last request that has appended its key. A request that appends one key twice is refused.
   appended_by int[];
   refusal bigint[];
   -- The keys on which other clients have the turn.
@@ -40,15 +40,16 @@ export const writeVariables = `
   new_value bytea;
   delta bigint;
   counter bigint;
-  -- The first cells of a range.
+  -- The most cells that a take or the deletion of a range loads, and the slots of those that it has found.
   max_cells bigint;
   range_slots int[];
   source_slot int;
-  -- By the blob of a range's start: a key up to which the range was empty, and after how many writes of the batch.
+  -- For each range that the batch has scanned, fronts has a key before which the range was empty, and front_writes has
+  -- how many writes the batch had made by then. Both arrays are indexed by where blobs has the start of the range.
   fronts bytea[];
   front_writes int[];
   front bytea;
-  -- What the takes of the request "moved_by" have moved so far.
+  -- How many cells and bytes the takes of one request have moved so far. moved_by is the number of that request.
   moved_by int;
   moved_count int;
   moved_bytes bigint;`
@@ -82,6 +83,7 @@ const findFront = (schema: string): string => `
           if written_count - front_writes[${write.key}] > ${maxWritesAfterFront} then
             front := start_key;
           end if;
+          -- If the batch has since written a key before the front, the scan must begin at that key.
           for w in front_writes[${write.key}] + 1 .. written_count loop
             exit when front = start_key;
             slot := written_slots[w];
@@ -135,7 +137,8 @@ export const isNoCounter = (value: string): string => `length(${value}) <> 11 or
 
 /** Sets `counter` to the number in a value, or to 0 if that is absent. */
 export const readCounter = (value: string): string => `
-            -- SQL can't read a float from bytes. So this takes its sign, exponent and mantissa from the bits.
+            -- SQL has no function that reads a float from bytes. So this reads the 64 bits as an integer, and computes
+            -- the number from their sign, exponent and mantissa. The shift by 1 drops the sign, so that -0 counts as 0.
             counter := ('x' || encode(substr(${value}, 4), 'hex'))::bit(64)::bigint;
             counter := case when counter << 1 <> 0 then
               (((counter & ${2 ** 52 - 1}) | ${2 ** 52}) >> (1075 - ((counter >> 52) & 2047))::int) * (case when counter < 0 then -1 else 1 end)
@@ -183,6 +186,7 @@ const take = (schema: string): string => `
             source_slot := range_slots[n];
             new_value := cell_values[source_slot];
             new_key := case when ${write.value} = 0 then keys[source_slot] else ${targetOf("source_slot")} end;
+            -- Here delta is the size of the cell, in bytes. The first cell of a take is moved whatever its size.
             delta := length(new_key) + ${sizeOf("new_value")};
             if n > 1 and moved_bytes + delta > ${maxTakenBytes} then
               front := keys[source_slot];
@@ -192,13 +196,15 @@ const take = (schema: string): string => `
             taken_writes := array_append(taken_writes, i);
             taken_values := array_append(taken_values, new_value);
             if length(new_key) > ${setting.keyBytes} then
-              -- The reply needs the key that can't be moved.
+              -- The refusal names the key that cannot be moved. So it is added to taken_keys, and the reply has its
+              -- index.
               taken_keys := array_append(taken_keys, keys[source_slot]);
               ${refuse(replyKinds.longKey, "length(new_key), cardinality(taken_keys)")}
             end if;
             taken_keys := array_append(taken_keys, new_key);
             moved_count := moved_count + 1;
             moved_bytes := moved_bytes + delta;${put("source_slot", "null")}
+            -- A take without a target only deletes the cell. Otherwise the value is written to the new key.
             continue when ${write.value} = 0;${slotOfLoaded}${put("slot", "new_value")}
           end loop;`
 

@@ -25,9 +25,10 @@ const fastParameters = changeParameters.map(([name, type]) => [`fast_${name}`, t
 const names = (...columns: ReadonlyArray<readonly [string, string]>): string => columns.map(([name]) => name).join(", ")
 
 export const commitWithSql = (schema: string): string => `
--- Like commit_batch for one request, but it aborts the transaction unless the request is accepted. COMMIT follows in the
--- same message, so the lock of the store is never held while the server waits for a client.
--- The "fast" arguments are those of commit_changes, or null. If that commits the request, the result has no replies.
+-- Like commit_batch for one request, but it aborts the transaction unless the request is accepted. The process sends
+-- COMMIT in the same message, so the lock of the store is never held while the server waits for a client.
+-- The arguments whose names begin with fast are those of commit_changes, or null if the request is not simple enough
+-- for that procedure. It is tried first. If it commits the request, the result has no replies.
 create or replace function ${schema}.commit_with_sql(
   ${declared([...commitParameters, ...batchParameters, ...fastParameters, ["database_id", "text"]], commitResults)}
 ) language plpgsql as $$
@@ -36,7 +37,8 @@ begin
     raise 'The server has restarted, or the store of Weft is in another database. Weft checks which' using errcode = '${withSqlStates.otherDatabase}';
   end if;
   ${requireReadCommitted}
-  -- The user's deferred checks may be slow, or wait for other transactions. They must not hold the lock meanwhile.
+  -- Run the deferred constraint checks of the user now, before the lock of the store is taken. They may be slow, or
+  -- wait for other transactions, and at COMMIT they would do so while all other commits wait for the lock.
   set constraints all immediate;
   if fast_client_name is not null then
     call ${schema}.commit_changes(${names(...commitParameters, ...fastParameters)}, true, ${names(...commitResults)});

@@ -14,7 +14,7 @@ import { toStoreError } from "../postgresError.ts"
 import { requireReadCommitted, requireSync, takeLock } from "../sql/openSql.ts"
 
 export const fenceSql = (schema: string): string => `
--- Tells add_job whether the store is being moved, and returns that.
+-- Sets stores.has_fence, which add_job reads, to whether the store has the fence of a move. Returns the new value.
 create or replace function ${schema}.note_fence(namespace text) returns boolean language plpgsql as $$
 declare
   is_fenced boolean;
@@ -26,7 +26,8 @@ begin
   return is_fenced;
 end $$;
 
--- Whether add_job was ever called in this schema, or the store remembers a client of PostgresTx.
+-- Whether add_job was ever called in this schema, or the store remembers a client of PostgresTx. Such a client has the
+-- suffix .x in its name.
 create or replace function ${schema}.shares_transactions(namespace text) returns boolean
 language sql security definer set search_path = pg_catalog, pg_temp as $$
   select (select is_called from ${schema}.inbox_order) or exists (

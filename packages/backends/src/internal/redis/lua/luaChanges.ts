@@ -53,11 +53,14 @@ const entriesPerCall = 64
 
 /** Sets `channelsOf` and `addChange`, which both the commit script and the script for the log need. */
 const channelsLua = String.raw`
--- The channels of a key besides '', as in Channels.ts. Each may be false.
+-- Returns the channels of a key, as in Channels.ts, except for the channel of all keys. They are its collection, the
+-- named part of that collection, and its wake key. Each is false if the key has none.
 local function channelsOf(k)
   local first = find(k, '\0', 1, true)
   local second = false
   if first then
+    -- b becomes the type of the part that may be a name. That part follows a null or a false, or else it comes right
+    -- after the first zero byte in a key that begins with null. It is a name only if it is a string.
     local a, b = byte(k, first + 1, first + 2)
     if a ~= ${typeBytes.null} and a ~= ${typeBytes.false} then b = byte(k) == ${typeBytes.null} and a end
     second = b == ${typeBytes.string} and find(k, '\0', first + 1, true)
@@ -65,7 +68,8 @@ local function channelsOf(k)
   local isWakeKey = #k > ${wakeKeyBytes} and find(k, '${luaBytes(wakeKeyMarker)}', -${wakeKeyBytes}, true) == #k - ${wakeKeyBytes - 1}
   return first and sub(k, 1, first) or false, second and sub(k, 1, second) or false, isWakeKey and sub(k, -${wakeKeyBytes})
 end
--- Adds the change at record[j] to a list of commits. The detail is 1 for its key, 2 with the old cell, 3 with both.
+-- Adds the change at record[j] to a list of commits. The detail says how much of it the subscriber wants: 1 for only
+-- the key, 2 for the old cell as well, and 3 for both the old and the new cell.
 local function addChange(list, record, j, detail)
   local last = list[#list]
   if not last or last[1] ~= record[1] then
@@ -73,7 +77,8 @@ local function addChange(list, record, j, detail)
     list[#list + 1] = last
   end
   local n, after = #last, detail > 2 and record[j + 2]
-  -- The value was moved here from the key before, which the list may lack.
+  -- A take records true instead of the new cell if the value is the old one of the previous change (luaTakes.ts). The
+  -- list may lack that previous change, so it gets the whole cell.
   if after == true then after = spack('>d', record[1]) .. sub(record[j - 2], ${versionBytes + 1}) end
   last[n + 1], last[n + 2], last[n + 3] = record[j], detail > 1 and record[j + 1], after
 end
@@ -83,7 +88,8 @@ end
 export const publishLua = String.raw`
 if (isNewHistory or version > versionBefore) and redis.pcall('PUBSUB', NUMSUB, CHANNEL)[2] ~= 0 then
 ${channelsLua}
-  -- The first name has only versions. The name of a channel with a detail is at indexOf[channel] + detail.
+  -- names lists the Redis channels on which this batch may be published. The first gets only versions, and no keys.
+  -- Three more follow for each channel of the store, one for each detail: names[indexOf[channel] + detail].
   local indexOf, names = {}, { CHANNEL .. ':0' .. sub(redis.sha1hex(''), 1, ${hashDigits}) }
   local function addChannel(channel)
     if not channel or indexOf[channel] then return end
@@ -106,6 +112,8 @@ ${channelsLua}
   for i = 1, #names do
     if counts[2 * i] ~= 0 then lists[i], followed[#followed + 1], ends[#ends + 1] = {}, i, sub(names[i], #CHANNEL + 1) end
   end
+  -- Sort the changes into the lists, unless only the first and the fourth name have subscribers. These two need no
+  -- list: the first gets no changes, and the fourth gets the whole batch.
   if #followed > (lists[1] and 1 or 0) + (lists[4] and 1 or 0) then
     local function report(channel, record, j)
       local i = channel and indexOf[channel]
@@ -124,7 +132,8 @@ ${channelsLua}
       end
     end
   end
-  -- A subscriber whose channels are quiet must learn the version before the log forgets the last one that it knows.
+  -- A subscriber whose channels are quiet gets no messages, so the log could be trimmed beyond the last version that it
+  -- knows. To prevent that, some batches also tell their version to all subscribers, on CHANNEL itself.
   local step = math.ceil(RECENT_COMMITS / 4)
   local isLong = #followed > ${maxListedChannels}
   local tellsAll = isLong or isNewHistory or endsSegment or floor(version / step) > floor(versionBefore / step)
@@ -134,7 +143,7 @@ ${channelsLua}
     if type(redis.pcall(PUBLISH, name, message)) == 'table' then ${meta.unpublished} = version end
   end
   for n, i in ipairs(followed) do
-    -- The fourth name has all keys with their values.
+    -- The fourth name is the channel of all keys with both cells, so it gets the entry of the log as it is.
     publish(names[i], isLong and { '' } or { unpack(ends, n + 1) }, i == 4 and entry or mpack({ history, lists[i] }))
   end
   if tellsAll then publish(CHANNEL, {}, mpack({ history, {} })) end
@@ -176,7 +185,7 @@ end
 local upTo, batches, commits, bytes, isFull = from, {}, 0, 0, false
 while from >= kept and upTo < version and not isFull do
   local entries = call('XRANGE', TOUCHED, ${digitsOf("upTo + 1")}, '+', 'COUNT', ${entriesPerCall})
-  -- Somebody has removed entries. They count as forgotten.
+  -- If entries are missing, somebody has removed them from the stream. Report all commits as forgotten, here and below.
   if #entries == 0 then kept = version end
   for _, e in ipairs(entries) do
     local touched = munpack(e[2][2])

@@ -32,6 +32,7 @@ local c, mark = name and clients[name]
 if name and not c then
   local stored = firstRecord
   if name ~= firstName then stored = call('HGET', META, name) end
+  -- The fields are in the order of the list named client in scriptLayout.ts.
   c = { stored or '', 0, false, 0, { ${room(1)} }, sequence - 1, sequence, sequence, false, not stored }
   if stored then
     ${client.sequenceWatermark}, ${client.versionWatermark} = sunpack('>dd', stored)
@@ -58,6 +59,7 @@ if not ${client.sequenceWatermark} and ${meta.versionWatermark} > 0 then
   ${client.stored} = string.rep('\0', ${headerBytes}) .. string.rep(spack('>d', ${marks.maybeForgotten}), sequence - watermark)
 end
 if watermark > (${client.sequenceWatermark} or -1) then ${client.sequenceWatermark} = watermark end
+-- The reply equals the version exactly if the request was committed.
 ${client.marks}[sequence - ${client.start}] = reply == version and version + 1 or -(version + 1)
 if sequence < ${client.first} or not ${client.lastUse} then ${client.first} = sequence end
 if sequence > ${client.last} or not ${client.lastUse} then ${client.last} = sequence end
@@ -79,7 +81,7 @@ for name, c in pairs(clients) do
   if ${client.lastUse} then
     local stored, base, watermark = ${client.stored}, ${client.base}, ${client.sequenceWatermark}
     local lastStored, packed = base + (#stored - ${headerBytes}) / ${markBytes} - 1
-    -- A client that waits for each reply needs only its newest mark.
+    -- The common case: a client that waits for each reply before its next request needs only its newest mark.
     if ${client.last} == watermark and lastStored <= watermark then
       packed = spack('>dddd', watermark, ${client.versionWatermark}, ${client.lastUse}, ${client.marks}[watermark - ${client.start}])
     else
@@ -108,7 +110,8 @@ while ${meta.clients} > MAX_CLIENTS do
   local name, score = unpack(call('ZRANGE', RECENCY, '0', '0', 'WITHSCORES'))
   local _, watermark, lastUse = sunpack('>ddd', call('HGET', META, name))
   if lastUse > tonumber(score) then call('ZADD', RECENCY, lastUse, name)
-  -- The version watermark must not exceed the version, or new clients could not commit at all.
+  -- Keep this client for now if forgetting it would raise the version watermark of the store above its version. New
+  -- clients could not commit at all then.
   elseif watermark > version then break
   else
     ${meta.versionWatermark}, ${meta.clients} = max(${meta.versionWatermark}, watermark), ${meta.clients} - 1

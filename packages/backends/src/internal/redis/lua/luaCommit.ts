@@ -82,16 +82,20 @@ const counterHeader = `\\${counter.subarray(0, headerBytes).join("\\")}`
 
 /** The cells as the batch leaves them so far. */
 const stateLua = String.raw`
--- Cells by key, false where absent. A named key gets here with its first write: until then its cell is in "fetched".
--- "cellsBefore" has the stored cells of the keys in "written".
+-- cells has the present cell of a key, or false if it is absent. A key of NAMED is entered only when it is first
+-- written, or when a range or a take loads it. Until then, its cell is in the list fetched.
+-- cellsBefore has, for each key that the batch has written, the cell that Redis still stores.
 local cells, cellsBefore = ${smallMap}, ${smallMap}
 -- The key of each write that has had an effect, in order, also of requests that were then refused.
 local written = { ${room(4)} }
--- The present request as it will be in the stream CHANGES. It also tells how to undo the request.
+-- record is the current request as it will be in the stream CHANGES: a header, and then the key, the old cell and the
+-- new cell of each change. length is the number of its elements. The old cells also serve to undo a refused request.
 local record, length
--- Where the records of this batch have the new cell of each key. "slotsBefore" counts the elements of the earlier records.
+-- For each key, slots has the position of its new cell, counted through all records of this batch. slotsBefore is the
+-- number of elements in the earlier records. So a higher position means that the current request has written the key.
 local slots, slotsBefore = ${smallMap}, 0
--- The commits of this batch as records and as { version, changed key, ... }, and the index of the request of each.
+-- Three lists with one element for each commit of this batch: its record for the stream CHANGES, its { version, changed
+-- key, ... } for the stream TOUCHED, and the index of its request, counted from 0.
 local records, commits, commitRequests = { ${room(1)} }, { ${room(1)} }, hasRanges and { ${room(1)} }
 local replies, sums, clients = { ${room(2)} }, { ${room(2)} }, { [firstName] = nil }
 `
@@ -136,7 +140,9 @@ const validateLua = String.raw`
 local keys, changedRanges, dependsOn = nil, nil, ${noRequest}
 for j = reads, ranges - 2, ${readElements} do
   local expected, after = BATCH[j + 1], BATCH[j + 2]
-  -- For a key that was read from an earlier request, "expected" is no version, but what existsAfter.ts returns.
+  -- If the key was read from an earlier request of this batch, its version was not known yet. expected is then the
+  -- result of existsAfter.ts: 1 if that request leaves the key present, -v if it does so only when it is committed at
+  -- version v, and otherwise 0. The reply to that request is a number, its version, only if it was committed.
   if after >= 0 then
     local earlier = replies[after + 1]
     if type(earlier) ~= 'number' then
@@ -176,7 +182,7 @@ if kind == ${writeKinds.Add} then j = j + ${writeElements.Add}
 else
   local left = BATCH[j + 3]
   j = j + ${writeElements.Count}
-  -- A count adds the absent keys among its next sets and deletions.
+  -- A Count looks at a given number of the sets and deletions that follow it, and adds 1 for each absent key.
   local t = j
   while left > 0 and t <= last and BATCH[t] <= ${writeKinds.Delete} do
     local k, before
@@ -200,9 +206,12 @@ end
 
 /** Does the writes of the request. Sets `reply` if one of them is refused. */
 const writesLua = String.raw`
+-- stamp is the version that this request will get, as the eight bytes with which each of its cells begins.
 local j, stamp, appended = writes, spack('>d', version + 1)
 while j <= last and not reply do
-  -- A write of one key sets "cell", which is false for a deletion.
+  -- A write of a single key sets k, before and cell, and the end of the loop applies it. cell is false for a deletion.
+  -- It stays nil if there is nothing to apply, as for a take or the deletion of a range, which make their changes
+  -- themselves.
   local kind, k, before, cell = BATCH[j]
   if kind == ${writeKinds.Set} then
 ${lookUpLua("j + 1")}
@@ -245,11 +254,12 @@ ${writesLua}
 slotsBefore = slotsBefore + length
 if not reply and full and not full.admits(record, cells) then reply = ${rejected} end
 if reply then
+  -- The request is refused, so put back the cells that it has changed.
   for j = ${recordHeader + 1}, length, ${changeElements} do cells[record[j]] = record[j + 1] end
-  -- Keys that a cursor has passed may be present again.
+  -- Drop the cursors of the takes (luaTakes.ts), because keys that they have passed may now be present again.
   cursors = {}
 else
-  -- A key that the request has created and deleted again is no change.
+  -- Remove from the record each key that the request has created and deleted again, because that is no change.
   local touched, n = { version + 1, ${room(4)} }, ${recordHeader}
   for j = ${recordHeader + 1}, length, ${changeElements} do
     if record[j + 1] or record[j + 2] then
@@ -290,6 +300,8 @@ while position <= lastOfBatch do
     local last = writes + BATCH[writes - 1] - 1
 ${findMarkLua}
     local reply, hasVersion
+    -- A known id gets its earlier outcome again. A request is too old if its base is ahead of the store or in an
+    -- earlier epoch, or if the store may have forgotten its outcome (rules 2 and 3 in docs/internals/CONTRACT.md).
     if mark and mark ~= ${marks.maybeForgotten} then reply = mark > 0 and mark - 1 or ${rejected}
     elseif not isSeal and (base > version or base < version - version % ${epoch})
       or c and ${client.sequenceWatermark} and sequence < ${client.sequenceWatermark}

@@ -23,13 +23,19 @@ if ${argument.opens} and meta then
 end
 if isNewHistory then
   local top = max(meta and ${meta.version} or -1, ${argument.seenVersion})
-  -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
+  -- The first version of the next epoch, as in Version.nextEpoch: the number within the epoch comes from the clock.
+  -- That also holds for a new store, because the server may have lost an earlier store of this name, whose versions
+  -- must not be given out again.
   local first = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli} + min(floor(top / ${epoch}) + 1, ${maxEpoch}) * ${epoch}
-  -- The last epoch skips the lost versions instead. The clock makes two starts of one copy differ.
+  -- No epoch can follow the last one. So the store stays in it, and skips more versions than it can have lost. The part
+  -- from the clock makes the versions differ if the same backup is started twice.
   if top >= ${maxEpoch} * ${epoch} then first = top + ${maxLostCommits} + math.fmod(first, ${maxLostCommits}) end
-  -- A server gets a new random name at each start, and begins no two histories with one version in one microsecond.
+  -- The name of the history is a hash of the name of the server, the time in microseconds, and the first version. That
+  -- is unique, because a server gets a new random name at each start.
   ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${nameDigits})
   if meta then
+    -- Add the last version of the old epoch and the first of the new one to the place. If it lists maxPastEpochs past
+    -- epochs already, drop the oldest first. The first gsub changes nothing, and only counts the spaces.
     local _, spaces = string.gsub(${meta.place}, ' ', ' ')
     if spaces >= ${2 * maxPastEpochs + 2} then ${meta.place} = string.gsub(${meta.place}, '^(%w+ %d+) %d+ %d+', '%1') end
     ${meta.place} = ${meta.place} .. format(' %.0f %.0f', ${meta.version}, first)

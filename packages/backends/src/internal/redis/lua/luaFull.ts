@@ -32,12 +32,13 @@ if ${argument.isFull} and meta then
   call('XTRIM', CHANGES, 'MAXLEN', 0)
   call('XTRIM', TOUCHED, 'MAXLEN', 0)
   ${meta.kept}, ${meta.expiring}, ${meta.bytes} = ${meta.version}, ${meta.version}, 0
+  -- Save at once that the log is empty, because the script may still end with an error.
   call('HSET', META, '', ${packedMeta})
   local memory = call('INFO', 'memory')
   local function field(name) return tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0 end
   if field('used_memory') - field('mem_not_counted_for_evict') >= field('maxmemory') then
     full = { reserved = ${meta.usedReserve}, refused = 0 }
-    -- Whether a request with this record may commit. "cells" has what it leaves.
+    -- Whether a request may commit on the full server. record lists its changes, and cells has the cells after it.
     function full.admits(record, cells)
       local growth, userGrowth, deletes = 0, 0, false
       for j = ${recordHeader + 1}, #record, ${changeElements} do
@@ -67,6 +68,7 @@ end
  */
 export const refuseWhenFullLua = String.raw`
 if full and full.refused > 0 then
+  -- Count the requests that were neither refused for lack of memory nor depend on a failed request.
   local others = -full.refused
   for _, reply in ipairs(replies) do
     -- The fifth element of a conflict is the index of the failed request that it depends on.

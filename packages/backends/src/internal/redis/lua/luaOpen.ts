@@ -93,13 +93,14 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- - format: the number of the stored format
 -- - hashes: the number of hashes for its cells
 -- - server, history: the name of the server on which it was written last, and the name of its epoch
--- - place: its name, the time of its creation and its epochBounds (StoreIdentity.ts), with spaces between them
+-- - place: the name of the place that holds the store, the time of its creation, and its epochBounds
+-- (StoreIdentity.ts), with spaces between them
 -- - version, versionWatermark: as in Apply.ts
 -- - kept, expiring, bytes: which recent commits it keeps (luaWrite.ts)
 -- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
--- - priorityVersion: no later commit has changed a priority cell
+-- - priorityVersion: a version after which no commit has changed a priority cell (SharedPriority.ts)
 -- - tickets: how many clients have a turn, or wait for one (luaTurns.ts)
 local ${metaFields}
 ${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstRecord = unpack(call('HMGET', META, '', ${client}))`}
@@ -124,8 +125,9 @@ end
 
 /** Sets `byHash`. */
 export const byHashLua = String.raw`
--- Divides a list from "first" to "last" by the hashes that have its keys. Each key begins a group of "step" elements. The sum
--- of the last nine bytes of a key chooses its hash.
+-- Groups the elements list[first] to list[last] by the Redis hash that holds each key, and returns a list for each
+-- hash. step is 1 for a list of keys, and 2 for a list of keys and cells. The hash of a key is computed from the sum of
+-- its last nine bytes.
 local function byHash(list, first, last, step)
   local count, parts = #KEYS - ${keysBeforeHashes}, {}
   for j = first, last, step do
@@ -178,6 +180,7 @@ const missedValuesLua = (entries: string): string => String.raw`
 local changed, isListed = {}, {}
 for j = #${entries}, 1, -1 do
   for _, commit in ipairs(munpack(${entries}[j])) do
+    -- In this loop and the next, an upper bound of 0 skips the loop: when there are enough keys, or this key is listed.
     for t = 2, #changed < ${maxSentValues} and #commit or 0 do
       local k = commit[t]
       for c = valuedOffset + 1, isListed[k] and 0 or lastValued do
@@ -206,15 +209,19 @@ end`
  */
 export const missedLua = (last: string): string => String.raw`
 local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= kept and ${argument.cacheVersion} >= ${last} - ${maxRecentCommits}
--- A process that only writes soon hears nothing but the priority cells. These rarely change, so the log need not be read.
+-- isQuiet says that the read cache has missed nothing on its channels, so that the log need not be read. That is so if
+-- it follows no channel, or only that of the priority cells, and none of these has changed. The second case is common:
+-- a process that only writes soon follows nothing else, and priority cells rarely change.
 local isQuiet = lastChannel == channelsOffset
   or lastChannel == channelsOffset + 1 and CHANNELS[lastChannel] == ${priorityChannel} and ${meta.priorityVersion} <= ${argument.cacheVersion}
 local missed, missedValues, missedFrom = '', false, isBehind and isQuiet and ${argument.cacheVersion} or ${last}
 if isBehind and not isQuiet then
-  -- XRANGE would first pass up to 100 older entries of the same block.
+  -- Read backwards from the newest entry. Redis stores a stream in blocks, and XRANGE would first pass up to 100 older
+  -- entries of the block in which it begins.
   local newestFirst, entries = call('XREVRANGE', TOUCHED, '+', ${digitsOf(`${argument.cacheVersion} + 1`)}), { ${room(4)} }
   for j = #newestFirst, 1, -1 do entries[#entries + 1] = newestFirst[j][2][2] end
-  -- Decoding is slow. So searches in the encoded entries first rule out most channels, and then most entries.
+  -- Decoding MessagePack is slow. So first search the encoded entries for the bytes of each channel. That rules out
+  -- most channels, and then most entries. Only the remaining entries are decoded.
   local all, channels = #entries == 1 and entries[1] or table.concat(entries), {}
   for j = channelsOffset + 1, lastChannel do
     if find(all, CHANNELS[j], 1, true) then channels[#channels + 1] = CHANNELS[j] end
@@ -231,6 +238,7 @@ if isBehind and not isQuiet then
   end
   if #entries > 0 and size <= ${maxMissedBytes} then
     if lastValued > valuedOffset then ${missedValuesLua("wanted")} end
+    -- Remove the keys of other channels from the entries. The loop is skipped for the channel of all keys.
     for j = 1, channels[1] ~= '' and #wanted or 0 do
       local parts = { ${room(1)} }
       for _, commit in ipairs(munpack(wanted[j])) do

@@ -15,7 +15,8 @@ const manyKeys = 8
 
 /** Sets `isBelow` and `writtenWith`, which ranges and takes need. */
 export const prefixesLua = String.raw`
--- Whether a < b from byte i on. Each call of a function is slow, so it compares four bytes at once while it can.
+-- Whether the string a sorts before b, given that they are equal before byte i. Each call of a function is slow, so it
+-- compares four bytes at once while it can.
 local function isBelow(a, b, i)
   while i + 3 <= #a and i + 3 <= #b do
     local x, y = sunpack('>I4', a, i), sunpack('>I4', b, i)
@@ -29,9 +30,10 @@ local function isBelow(a, b, i)
     i = i + 1
   end
 end
--- Finds the keys in "written" that begin with a prefix. Returns the position of the last or 0, and a list that leads from
--- each position to the one before it. If each request searched all keys, the time would grow with the square of the batch.
--- So there is an index for each length of a prefix.
+-- writtenWith finds the keys in the list written that begin with a prefix. It returns them as a linked list: the
+-- position of the last such key, and a table that leads from each position to the previous one. 0 ends the list.
+-- If each request searched all written keys, the time would grow with the square of the batch. So there is an index for
+-- each length of a prefix, to which each call adds the keys that were written since.
 local indexes = ${smallMap}
 local function writtenWith(prefix)
   local n = #prefix
@@ -63,11 +65,13 @@ local function writtenIn(s, e, n)
   return keys
 end
 
--- The entries of TOUCHED after the version "loadedFrom", and the commits of those that had to be decoded.
+-- recent has the entries of the stream TOUCHED after the version loadedFrom, still encoded. decoded has the commits of
+-- those entries that a check has had to decode.
 local recent, decoded, loadedFrom = {}, {}, versionBefore
--- The keys of large commits, each as one string.
+-- For each commit with many keys, all its keys joined into one string, so that one search covers them.
 local joinedKeys = {}
--- Whether a commit before the batch changed a key of a range since it was read; nil if the commits are forgotten.
+-- Whether a commit before this batch has changed a key of a range since the range was read. Returns nil if the log
+-- cannot tell: it has forgotten these commits, or the range was read at a later version than the log has.
 local function changedBefore(r)
   local since, s, e, n = ${range.version}, ${range.start}, ${range.end}, ${range.commonBytes}
   if since > versionBefore or since < ${meta.kept} then return nil end
@@ -76,7 +80,8 @@ local function changedBefore(r)
     for _, entry in ipairs(call('XREVRANGE', TOUCHED, ${digitsOf("loadedFrom")}, ${digitsOf("since + 1")})) do recent[#recent + 1] = entry[2][2] end
     loadedFrom = since
   end
-  -- A search for the common prefix rules out most entries, and then most commits.
+  -- All keys of the range begin with the common prefix of its bounds. A plain search for these bytes rules out most
+  -- entries before they are decoded, and then most commits.
   local common = sub(s, 1, n)
   for i, entry in ipairs(recent) do
     if find(entry, common, 1, true) then
@@ -92,9 +97,10 @@ local function changedBefore(r)
   return false
 end
 
--- For each key, the last of the first "noted" commits of this batch that has changed it.
+-- For each key, changedBy has the number of the last commit of this batch that has changed it. The table is filled only
+-- when needed. The local noted counts the commits that it covers so far.
 local changedBy, noted = {}, 0
--- Whether a commit of this batch after the first "count" has changed a key of a range.
+-- Whether a commit of this batch has changed a key of a range. count says how many of the first commits to ignore.
 local function changedAfter(r, count)
   if count >= #commits then return false end
   for i = noted + 1, #commits do
@@ -110,7 +116,8 @@ local function changedAfter(r, count)
   return false
 end
 
--- Whether a range has exactly the entries that were read, now or before the batch.
+-- Whether a range has exactly the entries that were read. With isBefore, it looks at the store as it was before this
+-- batch, and otherwise as the batch has left it so far.
 local function isSame(r, isBefore)
   local entries = ${range.entries}
   if not entries then return false end
@@ -149,7 +156,8 @@ function checkRange(r)
   return not changedAfter(r, count)
 end
 
--- Deletes [s, e). Returns the number of keys, which may be above MAX_DELETED.
+-- Deletes the keys in [s, e), and returns their number. If that is above MAX_DELETED, some keys may be left, and the
+-- caller refuses the request.
 function deleteRange(s, e, n)
   local own, removed = writtenIn(s, e, n), 0
   local keys = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', '0', MAX_DELETED + #own + 1)

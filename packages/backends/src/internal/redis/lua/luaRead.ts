@@ -18,7 +18,8 @@ import { meta, nextList, status } from "./scriptLayout.ts"
 export const readLua = String.raw`
 ${missedLua("version")}
 ${nextList("ranges", "rangesOffset", "lastOfRanges")}
--- This list is the last, so the keys of the ranges can be added to it.
+-- The keys that the ranges find are appended to this list, so that all cells are fetched together. That overwrites
+-- nothing that this read needs, because the list is its last argument.
 ${nextList("keys", "keysOffset", "lastKey")}
 local keysByRange = {}
 for j = rangesOffset + 1, lastOfRanges, 4 do

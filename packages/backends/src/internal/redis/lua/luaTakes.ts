@@ -13,7 +13,9 @@ const cellsPerLoad = 16
 
 /** Sets `take`. */
 export const takesLua = String.raw`
--- Removes the next key that is present from a cursor of the prefix s, and returns it. The caller wants "wanted" more keys.
+-- Advances the cursor of the prefix s to its next present key, and returns that key, or nil at the end e of the prefix.
+-- wanted is how many more keys the caller needs. The cursor loads at least so many from ORDER at once, up to
+-- maxUnpacked.
 local function nextKey(cursor, s, e, wanted)
   local heap, from = cursor.heap, #s + 1
   while true do
@@ -25,6 +27,7 @@ local function nextKey(cursor, s, e, wanted)
     end
     local k = heap[1]
     if k and not (stored and isBelow(stored, k, from)) then
+      -- The smallest key of the heap comes next. Remove it, and let the last element sink from the top to its place.
       local last, i = table.remove(heap), 1
       while 2 * i <= #heap do
         local child = 2 * i < #heap and isBelow(heap[2 * i + 1], heap[2 * i], from) and 2 * i + 1 or 2 * i
@@ -34,17 +37,19 @@ local function nextKey(cursor, s, e, wanted)
       if #heap > 0 then heap[i] = last end
     elseif stored then k, cursor.at = stored, cursor.at + 1
     else return nil end
-    -- A key that is not loaded yet is in ORDER, so it is present.
+    -- Skip a key that the batch has deleted. If cells has nil, the key is not loaded yet. It then comes from ORDER, and
+    -- so is present.
     if cells[k] ~= false then return k end
   end
 end
 
--- Does the take at BATCH[j]: { kind, start, end, limit, suffix, to or false }. "takes" has what its request has taken so far.
--- Returns why the take is refused, if it is.
+-- Applies the take at BATCH[j], whose elements are { kind, start, end, limit, suffix, to or false }. The table takes
+-- has what the same request has taken so far. Returns the refusal if the take is refused, and otherwise nothing.
 function take(j, takes, stamp)
   local s, e, limit, suffix, to = unpack(BATCH, j + 1, j + 5)
   local cursor = cursors[s] or { start = '[' .. s, page = {}, at = 1, heap = {}, seen = 0 }
   cursors[s] = cursor
+  -- Add to the heap the keys of this prefix that the batch has written since the cursor last looked.
   if #written > cursor.seen then
     local heap, position, previous = cursor.heap, writtenWith(s)
     while position > cursor.seen do
@@ -60,7 +65,8 @@ function take(j, takes, stamp)
   local moved, left, count, step = {}, max(1, min(limit, ${maxTakenKeys} - takes.keys)), 1, to and 2 or 1
   takes.moved[#takes.moved + 1] = moved
   while left > 0 do
-    -- The next keys, each with its target. A key may come twice in a row, if the batch has written it.
+    -- Collect the next count keys. If the take has a target, each is followed by the key to which it moves. The cursor
+    -- may return a key twice in a row if the batch has written it, and the repetition is skipped.
     local keys, last = {}, nil
     while #keys < step * count do
       local k = nextKey(cursor, s, e, left - #keys / step)
@@ -78,14 +84,16 @@ function take(j, takes, stamp)
       local cell, lengthBefore = cells[k], length
       bytes = #key + #cell - ${versionBytes}
       if #moved > 0 and takes.bytes + bytes > ${maxTakenBytes} then
-        -- The cursor has passed keys that stay.
+        -- The take ends here, but the cursor has already passed keys that are not taken. So the next take needs a new
+        -- one.
         cursors[s] = nil
         return
       end
       if #key > KEY_BYTES then return { ${replyKinds.refused}, ${refusals.keyBytes}, k, #key } end
       put(k, false)
       if to then put(key, stamp .. sub(cell, ${versionBytes + 1})) end
-      -- The log has the value as that of the source before the commit. The target refers to it.
+      -- If the two calls of put have added two changes to the record, the first has the value as its old cell. The
+      -- second then gets true instead of its new cell, so that the log has the value only once.
       if length == lengthBefore + ${2 * changeElements} then record[length] = true end
       local n = #moved
       moved[n + 1], moved[n + 2] = key, cell

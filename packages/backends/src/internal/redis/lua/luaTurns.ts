@@ -23,7 +23,8 @@ const loadLua = String.raw`
 tickets = {}
 if ${meta.tickets} > 0 then
   for _, t in ipairs(munpack(call('HGET', META, ${queueField}))) do
-    -- The upper bound ends a ticket if the server's clock is set back.
+    -- If the clock of the server was set back, a ticket may end too far in the future. The upper bound drops such a
+    -- ticket.
     if ${ticket.endMillis} > now and ${ticket.endMillis} <= now + ${maxTurnWaitMillis} then tickets[#tickets + 1] = t end
   end
   hasNewTickets = #tickets < ${meta.tickets}
@@ -58,6 +59,7 @@ const advanceLua = String.raw`
 if hasNewTickets then
   local wanted, left = {}, {}
   for _, t in ipairs(tickets) do
+    -- A ticket still has its argument only while it waits. Its turn begins if no earlier ticket wants one of its keys.
     local isFree, isHeard = ${ticket.argument}, true
     for _, k in ipairs(${ticket.keys}) do isFree = isFree and not wanted[k] end
     if isFree then
@@ -118,6 +120,7 @@ local turnClient, number, isNew, publish, channel, slot = unpack(VALUES, nextVal
 local tickets, hasNewTickets
 ${loadLua}
 if isNew then
+  -- A new ticket replaces the one that this client may still have in the same slot.
   local endedSlots = 2 ^ slot
   ${leaveLua}
   nextValue = nextValue + 6

@@ -23,6 +23,8 @@ local beyondKeys = string.rep('\255', ${endBytes})
 if #KEYS == ${firstHash} then call('HSET', KEYS[${firstHash}], beyondKeys, '')
 else
 ${byHashLua}
+  -- The key of one zero byte belongs to one of the hashes, and could be a cell there. That hash gets the byte 1
+  -- instead.
   local own = byHash({ '\0' }, 1, 1, 1)
   for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], own[KEYS[j]] and '\1' or '\0', '') end
 end
@@ -37,6 +39,7 @@ for j = 1, #written do
   local k = written[j]
   local before, cell = cellsBefore[k], cells[k]
   if cell ~= before then
+    -- A key may be in the list several times. This makes the loop skip its later occurrences.
     cellsBefore[k] = cell
     if not cell then removed[#removed + 1] = k
     else
@@ -94,7 +97,7 @@ local id = ${digitsOf("version")}
 call('XADD', CHANGES, id, '', entry)
 call('XADD', TOUCHED, id, '', touchedEntry)
 if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
--- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
+-- Trim only now and then. Redis removes whole blocks of up to 100 entries, so most commits would find nothing to trim.
 if endsSegment or version - version % ${versionsPerTrim} > versionBefore then
   local oldest = ${digitsOf("kept + 1")}
   call('XTRIM', CHANGES, 'MINID', '~', oldest)
@@ -103,7 +106,8 @@ end
 `
 
 export const writeLua = String.raw`
--- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
+-- An entry of a stream has at most 1 GiB. Check the size before anything is written, because Redis does not undo the
+-- writes of a script that fails, and half a commit would stay.
 local entry = version > versionBefore and mpack({ history, records }) or ''
 if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entry .. ' bytes') end
 local kept = ${meta.kept}
