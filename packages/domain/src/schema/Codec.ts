@@ -24,6 +24,7 @@ import { FastCodec } from "./fast/FastCodec.ts"
 import { quickTestOf } from "./fast/quickTests.ts"
 import { type Orderer, ordererOf } from "./fieldOrder.ts"
 import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
+import { hasRedacted } from "./redacted.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
@@ -140,7 +141,16 @@ export class Codec<A> implements LateEncoder {
   /** Throws `StoreError` (`Undecodable`) if what a migration returned does not fit the Schema. */
   checkMigrated(migrated: unknown, key: Key): void {
     if (this.isValid(migrated)) return
-    throw unmigratable(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
+    throw unmigratable(key, `the migration returned ${this.show(migrated)}, which does not fit`)
+  }
+
+  /**
+   * Shows a value in an error, in at most 100 characters. A value that does not fit may have a secret that lacks its
+   * `Redacted`. So if the Schema has secrets, nothing is shown.
+   */
+  private show(input: unknown): string {
+    if (hasRedacted(this.schema.ast)) return "a value that may contain secrets"
+    return Formatter.formatDiagnostic(input, { maxLength: 99 })
   }
 
   isValid(input: unknown): boolean {
@@ -151,7 +161,7 @@ export class Codec<A> implements LateEncoder {
   encode(input: unknown, schemaNumber: number, key: Key): Value {
     if (this.hasRightType !== undefined) {
       if (!this.hasRightType(input))
-        throw invalid(key, `expected a ${this.shape.t === "leaf" ? this.shape.kind : "value"}`, input)
+        throw invalid(key, `expected a ${this.shape.t === "leaf" ? this.shape.kind : "value"}`, this.show(input))
       return this.toValue(input, input, schemaNumber, key)
     }
     if (this.passesQuickTest?.(input) === true) return this.toValue(input, input, schemaNumber, key)
@@ -168,7 +178,11 @@ export class Codec<A> implements LateEncoder {
     // A plain object with the fields of a class passes the compiler, but not the Schema. Both look the same in the
     // Schema's message, so this adds a hint.
     const isPlain = typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
-    return invalid(key, isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why, input)
+    return invalid(
+      key,
+      isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why,
+      this.show(input)
+    )
   }
 
   /**
@@ -195,14 +209,14 @@ export class Codec<A> implements LateEncoder {
     try {
       bytes = this.format.toBytes(encoded, schemaNumber)
     } catch (error) {
-      throw invalid(key, error instanceof Error ? error.message : String(error), input)
+      throw invalid(key, error instanceof Error ? error.message : String(error), this.show(input))
     }
     // UTF-8 silently turns a lone surrogate into the replacement character, so the string would read back differently.
     // Searching the input is slow, so that is done only if the bytes contain this character.
     if (bytes[0] === Bytes.codecBytes.binary && hasReplacementCharacter(bytes)) {
       const at = findLoneSurrogate(input)
       if (at !== undefined)
-        throw invalid(key, `the string at ${at} has a lone surrogate, so it is not valid Unicode`, input)
+        throw invalid(key, `the string at ${at} has a lone surrogate, so it is not valid Unicode`, this.show(input))
     }
     // The value is cached beside its bytes only if it is known to read back the same. A transformation may return
     // something else than was passed in, so such a value is decoded from its bytes at the first read.
@@ -421,12 +435,9 @@ const reasonOf = (exit: Exit.Failure<unknown, unknown>): string => {
   return what instanceof Error ? what.message : String(what)
 }
 
-/** Shows a value in at most 100 characters, and hides what is `Redacted`. */
-const formatInput = (input: unknown): string => Formatter.formatDiagnostic(input, { maxLength: 99 })
-
-const invalid = (key: Key, why: string, input: unknown): StoreError =>
+const invalid = (key: Key, why: string, shown: string): StoreError =>
   invalidInput(
-    `The value for ${formatEntry(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
+    `The value for ${formatEntry(key)} does not fit its Schema: ${why} (given: ${shown}). Nothing was written`,
     { key: format(key) }
   )
 

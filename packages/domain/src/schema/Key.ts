@@ -127,8 +127,13 @@ export class KeyOf<K> {
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
     const exit = this.primitiveType === undefined ? this.runEncoder(key) : undefined
-    if (exit === undefined) throw this.invalid(`expected a ${this.primitiveType}, got ${typeof key}`)
-    if (Exit.isFailure(exit)) throw this.invalid(messageOf(exit))
+    if (exit === undefined)
+      throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`)
+    if (Exit.isFailure(exit)) {
+      const isShort = Array.isArray(key) && key.length < this.wholeLength
+      const advice = isShort ? ". To select keys by their first parts, use `prefix` in a range" : ""
+      throw this.invalid(messageOf(exit) + advice)
+    }
     if (mayLose(this.ast)) this.checkReadBack(key, exit.value)
     return exit.value as Part
   }
@@ -225,7 +230,7 @@ const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown
   const firstParts = firstPartsOf(ast)
   const encode = firstParts && Schema.encodeUnknownExit(sortable(firstParts))
   const refuse = (why: string) =>
-    invalidInput(`This prefix can't select keys of ${label}: ${why}. Nothing was read or written`)
+    invalidInput(`This prefix or bound can't select keys of ${label}: ${why}. Nothing was read or written`)
   return (given) => {
     if (typeof given === "string" && strings.length > 0) {
       if (transformsStrings) throw refuse("their Schema transforms them, so they are stored as other strings")

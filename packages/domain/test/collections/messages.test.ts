@@ -81,7 +81,7 @@ it.effect("a value that does not fit is shown, without its secrets", () =>
     const secret = Redacted.make("SECRET")
     const circular: Record<string, unknown> = { secret }
     circular["self"] = circular
-    const map = mapOf(Schema.Struct({ name: text, secret: Schema.optionalKey(Schema.Redacted(Schema.Int)) }))
+    const map = mapOf(Schema.Struct({ name: text, secret: Schema.optionalKey(Schema.Int) }))
     for (const [value, shown] of [
       [{ name: 1n, secret }, '{"name":1n,"secret":<redacted>}'],
       [{ name: "Ada", secret }, '{"name":"Ada","secret":<redacted>}'],
@@ -93,5 +93,8 @@ it.effect("a value that does not fit is shown, without its secrets", () =>
       expect(message).toContain(`(given: ${shown})`)
       expect(message).not.toContain("SECRET")
     }
+    const withSecrets = mapOf(Schema.Struct({ secret: Schema.Redacted(text) }))
+    for (const value of [{ secret: "SECRET" }, { secrett: "SECRET" }, "SECRET", { secret: Redacted.make(["SECRET"]) }])
+      expect(yield* messageOf(withSecrets.set("a", value))).not.toContain("SECRET")
   }).pipe(inStore)
 )

@@ -143,6 +143,8 @@ export interface OrderedMap {
   readonly indexes: ReadonlyArray<string>
   /** Whether the values have secrets that are hidden. */
   readonly hidesSecrets: boolean
+  /** Whether `entry` is the application's handle, which converts the values of older Schemas by its migrations. */
+  readonly hasMigrations: boolean
 }
 
 /** Returns a map with all its orders. Reads one cell for each index, unless the page has the application's handle. */
@@ -168,7 +170,13 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
     read
   }))
   const names = indexes.map(({ name }) => name)
-  return { entry, orders: [byKey(entry), ...orders], indexes: names, hidesSecrets: isHidden([]) } satisfies OrderedMap
+  return {
+    entry,
+    orders: [byKey(entry), ...orders],
+    indexes: names,
+    hidesSecrets: isHidden([]),
+    hasMigrations: own !== undefined
+  } satisfies OrderedMap
 })
 
 const isSame = (a: By, b: By): boolean => (a === "key" || b === "key" ? a === b : a.index === b.index)

@@ -9,6 +9,7 @@
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import * as Entries from "@weft/domain/internal/Entries"
 import type { StoreError } from "@weft/domain/StoreError"
 import { By, pageRows, type SearchStep } from "../protocol/operators/AdminAnswers.ts"
 import { fromId, shapeOf, withDates } from "./columns.ts"
@@ -91,11 +92,17 @@ const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: B
   } satisfies Step
 })
 
-const compare = Effect.fnUntraced(function* (
-  { entry, orders: [byKey] }: OrderedMap,
-  text: string,
-  from: string | undefined
-) {
+/** Without the application's migrations, an old entry is compared as it is stored, and its fields may have other names. */
+const warningOfOlderSchemas = Effect.fnUntraced(function* ({ entry, hasMigrations }: OrderedMap) {
+  if (hasMigrations) return undefined
+  const { schemas } = yield* Entries.describe(entry.name)
+  if (!schemas.some(({ isRetired, needsMigration }) => needsMigration && !isRetired)) return undefined
+  return `${JSON.stringify(entry.name)} may have entries in an older Schema. The search compares them as they are stored, so it may miss a field that was renamed or converted. \`Migrations.migrate\` rewrites them.`
+})
+
+const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from: string | undefined) {
+  const { entry, orders } = map
+  const warning = from === undefined ? yield* warningOfOlderSchemas(map) : undefined
   let [compared, characters, cursor] = [0, 0, from]
   const shape = shapeOf(entry)
   const isInKey = valueTest(shownKeyBy(entry), text)
@@ -109,7 +116,7 @@ const compare = Effect.fnUntraced(function* (
   const isFull = () =>
     compared >= maxPerStep.entries || characters >= maxPerStep.characters || found.length >= maxPerStep.matches
   do {
-    const page = yield* pageIn(byKey, "", { cursor })
+    const page = yield* pageIn(orders[0], "", { cursor })
     for (const each of page.found) {
       if (isInKey(each.key)) found.push(each)
       else if (Result.isFailure(each.value)) unreadable.push(each)
@@ -120,7 +127,7 @@ const compare = Effect.fnUntraced(function* (
     // A store in memory answers at once, and other callers of the server must get to run.
     yield* Effect.yieldNow
   } while (cursor !== undefined && !isFull())
-  return { found, compared, unreadable, next: cursor && textOf({ at: "values", cursor }) } satisfies Step
+  return { found, compared, unreadable, warning, next: cursor && textOf({ at: "values", cursor }) } satisfies Step
 })
 
 /** Runs one step of a search. `cursor` is the `next` that the previous step has returned, or `undefined` at first. */

@@ -1,7 +1,7 @@
 /** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
 import { Array, Effect, Layer, Option, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DMap, Store } from "@weft/domain"
+import { Backend, DMap, Migrations, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Value } from "@weft/domain/core/values/Value"
@@ -208,5 +208,30 @@ it("`weft find` prints its entries as `weft range` does, and says what it has no
           `1 of the values can't be read, so their entries may match, too. The first has the key "a"`
         )
       })
+    })
+  ))
+
+it("`weft find` says that entries may be in an older Schema, and `weft range` takes the first parts of a tuple", () =>
+  run(
+    Effect.gen(function* () {
+      const key = Schema.Tuple([Schema.String, Schema.Int])
+      const Before = Schema.Struct({ name: Schema.String })
+      const renamed = DMap.make("guests", {
+        key,
+        value: Schema.Struct({ fullName: Schema.String }),
+        migrations: [DMap.migration(Before, ({ name }) => ({ fullName: name }))]
+      })
+      const backend = Layer.succeed(Backend, MemoryBackend.make())
+      const inNewProcess = Effect.provide(Store.layer(backend), { local: true })
+      const command = runWeft({ WEFT_STORE: `weft://127.0.0.1:${yield* serve({}, backend)}` })
+      const weft = (text: string) => Effect.promise(() => command(...text.split(" ")))
+      yield* inNewProcess(DMap.make("guests", { key, value: Before }).set(["a", 1], { name: "Ada" }))
+      yield* inNewProcess(renamed.set(["b", 1], { fullName: "Bob" }))
+      expect((yield* weft("find guests fullName=Ada")).errors).toContain("may have entries in an older Schema")
+
+      yield* inNewProcess(Migrations.migrate(renamed))
+      expect(yield* weft("find guests fullName=Ada")).toEqual(yield* weft('range guests --until ["b"]'))
+      expect(yield* weft("find guests fullName=Bob")).toEqual(yield* weft('range guests --after ["a"]'))
+      expect(yield* weft("find guests fullName=Bob")).toMatchObject({ exitCode: 0, errors: "" })
     })
   ))

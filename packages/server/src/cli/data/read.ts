@@ -8,7 +8,7 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { firstPartsOf } from "@weft/domain/internal/client"
+import { boundsOf, firstPartsOf } from "@weft/domain/internal/client"
 import type { Part } from "@weft/domain/Key"
 import { wholeValue } from "../../admin/contents.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
@@ -106,7 +106,7 @@ const keysOf = (schema: Schema.Codec<unknown, unknown> | undefined, { after, fro
 
 const rowsByKey = Effect.fnUntraced(function* (entry: EntryOf<"DCounterByKey" | "DMap" | "DSet">, given: Bounds) {
   const { limit, reverse } = given
-  const [from, after, until] = yield* keysOf(entry.key, given)
+  const [from, after, until] = yield* keysOf(boundsOf(entry.key!.ast), given)
   const prefix = Option.isNone(given.prefix) ? undefined : yield* prefixOf(entry.key!, given.prefix.value)
   const range = { from, after, until, prefix, limit, reverse }
   return entry.kind === "DSet"
