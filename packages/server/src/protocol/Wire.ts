@@ -12,6 +12,7 @@ import { type Key, KeyError, type Part, Stamp } from "@weft/domain/core/keys/Key
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import type { Change, Difference, Followed, Snapshot } from "@weft/domain/Changes"
+import { JsonCodec } from "@weft/domain/internal"
 import { boundsOf, firstPartsOf } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
@@ -36,17 +37,17 @@ export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown
  * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. This is a function, so
  * that a bundler can leave the codec of keys out of a page that uses no ranges.
  *
- * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON, which
- * begins with a character that no encoded key does.
+ * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON: an
+ * array, or an object that marks the member of a union. No encoded key begins with `[` or `{`.
  */
 const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
-  const asJson = () => Schema.fromJsonString(Schema.toCodecJson(firstPartsOf(key.ast) ?? Schema.Never))
+  const asJson = () => Schema.fromJsonString(JsonCodec.of(firstPartsOf(key.ast) ?? Schema.Never))
   const isPrefix = (input: unknown): input is unknown => typeof input === "string" || Array.isArray(input)
   return wire(
     Schema.String.pipe(
       Schema.decodeTo(Schema.declare(isPrefix, { identifier: "Prefix" }), {
         decode: SchemaGetter.transformEffect((text: string) =>
-          text.startsWith("[") ? SchemaParser.decodeEffect(asJson())(text) : attempt(text, () => decode(text)[0])
+          /^[[{]/.test(text) ? SchemaParser.decodeEffect(asJson())(text) : attempt(text, () => decode(text)[0])
         ),
         encode: SchemaGetter.transformEffect((prefix: unknown) =>
           Effect.catchEager(

@@ -12,12 +12,17 @@ import { run } from "../support/served.ts"
 const Uuid = Schema.String.check(Schema.isUUID())
 const mixed = Schema.Union([
   Schema.String,
+  Schema.Tuple([Schema.String, Schema.String]),
   Schema.Tuple([Schema.BigInt, Schema.Int]),
   Schema.Tuple([Schema.Date, Schema.Int, Schema.Int])
 ])
 const record = {
   tasks: expiring,
   events: DMap.make("events", { key: Schema.Tuple([Schema.Date, Uuid]), value: Schema.Int }),
+  labels: DMap.make("labels", {
+    key: Schema.Tuple([Schema.Union([Schema.String, Schema.Date]), Schema.Int]),
+    value: Schema.Int
+  }),
   mixed: DMap.make("mixed", { key: mixed, value: Schema.Int })
 }
 const remote = Collections.remote(record)
@@ -39,8 +44,12 @@ describe.for(["weft", "ws"])("%s", (scheme) => {
         const id = "5f0c2b3e-8a51-4c0e-9d55-0b6f1f6a7c11"
         yield* remote.events.setMany([1, 2, 3].map((n) => [[new Date(n), id], n]))
         expect(yield* remote.events.values({ after: [new Date(1)], through: [new Date(2)] })).toEqual([2])
+        yield* remote.labels.setMany([new Date(1).toISOString(), new Date(1)].map((label, i) => [[label, 0], i]))
+        expect(yield* remote.labels.values({ prefix: [new Date(1)] })).toEqual([1])
         yield* remote.mixed.setMany([1, 2, 3].map((n) => [[new Date(n), 0, 0], n]))
         yield* remote.mixed.set([7n, 0], 7)
+        yield* remote.mixed.set([new Date(2).toISOString(), "looks like a date"], 8)
+        expect(yield* remote.mixed.values({ prefix: [new Date(2)] })).toEqual([2])
         expect(yield* remote.mixed.values({ prefix: [new Date(2)], through: [new Date(2), 0] })).toEqual([2])
         expect(yield* remote.mixed.values({ prefix: [7n], from: [7n], through: [7n] })).toEqual([7])
       })
