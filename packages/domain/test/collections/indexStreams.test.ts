@@ -2,9 +2,9 @@
 import { Array, Effect, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import type { Backend } from "../../src/backend/Backend.ts"
-import { unavailable } from "../../src/backend/errors.ts"
+import { overloaded, unavailable } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { DMap, Migrations } from "../../src/index.ts"
+import { DMap, Migrations, Tx } from "../../src/index.ts"
 import { pageItems } from "../../src/store/scan.ts"
 import type { StoreOptions } from "../../src/store/Store.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
@@ -53,6 +53,14 @@ describe.for([
     expect(yield* secondPage(Effect.sleep("2 minutes"))).toEqual(others)
   })
 
+  test("it keeps its version if a transaction pulls a later page", function* () {
+    const { reader, writer } = yield* setUp(connect)
+    const pull = yield* reader.run(Stream.toPull(map.by.n.stream()))
+    yield* reader.run(pull)
+    yield* writer.run(builder.set(1, 7))
+    expect(yield* reader.run(Tx.transact(pull))).toEqual(others)
+  })
+
   test("it fails at maxSnapshotBytes", function* () {
     const { secondPage, writer } = yield* setUp(connect, { maxSnapshotBytes: 500 })
     const error = yield* Effect.flip(secondPage(writer.run(builder.removeRange({ from: 1 }))))
@@ -83,4 +91,11 @@ test("it goes on at its version after an outage", function* () {
   const outage = Effect.sync(() => (failures = 3))
   expect(yield* secondPage(Effect.andThen(writer.run(builder.clear), outage))).toEqual(others)
   expect(failures).toBeLessThan(0)
+})
+
+test("it fails if the store refuses its stream of changes, because its version is then lost", function* () {
+  const refusal = overloaded("Too many streams", { limit: "maxSubscriptions", max: 1 })
+  const { secondPage, writer } = yield* setUp((server) => remote({ ...server, changes: () => Stream.fail(refusal) }))
+  const page = Effect.timeout(secondPage(writer.run(builder.set(1, 7))), "1 minute")
+  expect(yield* Effect.flip(page)).toBe(refusal)
 })

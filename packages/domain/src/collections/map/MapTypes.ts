@@ -208,7 +208,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is still in it.
    *
    * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The transaction keeps
-   * the entries in its read set.
+   * the entries in its read set. As any read of the transaction, a later page may show what others have written or what has
+   * expired since the start, provided that all earlier reads are unchanged.
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only what is still ahead counts.
    * - Conflicts: none outside a transaction. Inside, as `entries`, for the pages that it has read.

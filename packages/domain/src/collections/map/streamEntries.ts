@@ -15,6 +15,8 @@ import { StepLimit } from "../../store/StepLimit.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import { FrozenRanges } from "../../transaction/kernel/FrozenRanges.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { HeldVersion } from "../../transaction/past/HeldVersion.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { RangePage } from "../base/inPages.ts"
@@ -85,8 +87,9 @@ const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined
     Effect.succeed<Runner>((read) => Effect.withFiber((fiber) => frozen.read(read, attemptOf(fiber), fiber)))
 })
 
-/** A lost version does not come back, so a retry would never end. */
-const isOutage = (error: StoreError): boolean => isTransient(error) && !hasCode(error, "SnapshotLost")
+/** A lost version does not come back, so a retry would never end. Any error of the stream of changes can be its reason. */
+const isOutage = (error: StoreError, held: HeldVersion): boolean =>
+  isTransient(error) && !hasCode(error, "SnapshotLost") && error !== held.loss?.error
 
 /** Each page is a transaction of its own. So the stream can wait for the end of an outage, and go on where it was. */
 const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
@@ -107,7 +110,9 @@ const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefine
         (own) => Effect.sync(() => own.close())
       )
       const later = { ...options, asOf: { held, nowMillis } }
-      const run: Runner = (read) => despiteOutages(store, transact(read, store, later), isOutage)
+      // A transaction may pull a page (`Stream.toPull`). As its branch, the read would see the version of that transaction.
+      const run: Runner = (read) =>
+        outsideTransactions(despiteOutages(store, transact(read, store, later), (error) => isOutage(error, held)))
       return run
     })
   }
