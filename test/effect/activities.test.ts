@@ -61,6 +61,11 @@ const bank = Bank.toLayer({
 
 const start = Transfer.execute({ id: "one" })
 
+/** `tryPromise` wraps the bailout of the wait as the cause of its error. */
+const takeInCallback = Effect.flatMap(Effect.context<Store>(), (context) =>
+  Effect.orDie(Effect.tryPromise(() => Effect.runPromiseWith(context)(approvals.take)))
+)
+
 const isWaiting = Store.useSync(({ engine }) => engine.stats.waits > 0)
 
 describe.each([
@@ -176,14 +181,17 @@ describe.each([
     ["", Transfer],
     [", in a workflow that suspends on failures", Patient]
   ])("is not ended by Weft%s", (_, workflow) => {
-    it.live("if it waits for a change", () =>
+    it.live.each([
+      ["", Effect.orDie(approvals.take)],
+      [" in an async callback", takeInCallback]
+    ] as const)("if it waits for a change%s", ([, take]) =>
       Effect.gen(function* () {
         const result = yield* Effect.forkChild(start)
         yield* Effect.raceFirst(until(isWaiting), Fiber.join(result))
         assert.strictEqual(yield* balance.get, 100)
         yield* approvals.offer(7)
         assert.deepStrictEqual([yield* Fiber.join(result), yield* balance.get], [7, 70])
-      }).pipe(Effect.provide(cluster(withdrawThen(Effect.orDie(approvals.take)), workflow)))
+      }).pipe(Effect.provide(cluster(withdrawThen(take), workflow)))
     )
 
     it.live("if it loses to another transaction, also before it fails", () => {

@@ -36,26 +36,27 @@ export const restart: Bailout = sharedByCopies("restart", () => new Bailout("res
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
 
-/**
- * Whether a cause contains this very bailout. A bailout that has passed through a promise may come back as an error, or as
- * the `cause` of a library's own error.
- */
+/** Whether a cause contains this very bailout. */
 export const hasBailout = (cause: Cause.Cause<unknown>, bailout: Bailout | undefined): boolean =>
-  bailout !== undefined &&
-  cause.reasons.some((reason) =>
-    Cause.isDieReason(reason)
-      ? isCausedBy(reason.defect, bailout)
-      : Cause.isFailReason(reason) && isCausedBy(reason.error, bailout)
-  )
+  bailout !== undefined && cause.reasons.some((reason) => originOf(reason) === bailout)
 
-const isCausedBy = (error: unknown, bailout: Bailout): boolean => {
+/** Whether a cause contains a bailout. */
+export const isBailout = (cause: Cause.Cause<unknown>): boolean =>
+  cause.reasons.some((reason) => Bailout.is(originOf(reason)))
+
+/**
+ * Returns the innermost `cause` of an error or a defect. A bailout that has passed through a promise may come back as an
+ * error, or as the `cause` of a library's own error.
+ */
+const originOf = (reason: Cause.Reason<unknown>): unknown => {
+  if (Cause.isInterruptReason(reason)) return undefined
   const seen = new Set<unknown>()
-  let each = error
+  let each = Cause.isDieReason(reason) ? reason.defect : reason.error
   while (each instanceof Error && !seen.has(each)) {
     seen.add(each)
     each = each.cause
   }
-  return each === bailout
+  return each
 }
 
 /** Whether an effect has ended with a bailout or by interruption. */
@@ -67,7 +68,3 @@ export const hasEndedByBailout = (fiber: Fiber.Fiber<unknown, unknown>): boolean
   const exit = fiber.pollUnsafe()
   return exit !== undefined && isWithoutResult(exit)
 }
-
-/** Whether a cause contains a bailout. */
-export const isBailout = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.some((reason) => Cause.isDieReason(reason) && Bailout.is(reason.defect))
