@@ -15,6 +15,8 @@ import { StepLimit } from "../../store/StepLimit.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import { FrozenRanges } from "../../transaction/kernel/FrozenRanges.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { HeldVersion } from "../../transaction/past/HeldVersion.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { RangePage } from "../base/inPages.ts"
@@ -90,10 +92,11 @@ const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined
 })
 
 /**
- * Whether to retry a page after this error. `SnapshotLost` is transient, but the version of this stream does not come
- * back, so retrying would never end.
+ * Whether to retry a page after this error. Once the version of this stream is lost, it does not come back, so retrying
+ * would never end. The page then fails with `SnapshotLost`, or with the error that has ended the stream of changes.
  */
-const isOutage = (error: StoreError): boolean => isTransient(error) && !hasCode(error, "SnapshotLost")
+const isOutage = (error: StoreError, held: HeldVersion): boolean =>
+  isTransient(error) && !hasCode(error, "SnapshotLost") && error !== held.loss?.error
 
 /**
  * For a stream outside a transaction. Each page is a transaction of its own, at the version of the first page. So the
@@ -117,7 +120,9 @@ const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefine
         (own) => Effect.sync(() => own.close())
       )
       const later = { ...options, asOf: { held, nowMillis } }
-      const run: Runner = (read) => despiteOutages(store, transact(read, store, later), isOutage)
+      // A transaction may pull a page (`Stream.toPull`). As its branch, the read would see the version of that transaction.
+      const run: Runner = (read) =>
+        outsideTransactions(despiteOutages(store, transact(read, store, later), (error) => isOutage(error, held)))
       return run
     })
   }
