@@ -344,8 +344,13 @@ class Thrown {
   }
 }
 
-/** A busy file is tried 1,000 times, 10 milliseconds apart. */
+/** The pause between two tries to open a busy file, in milliseconds. */
 const openRetryMillis = 10
+
+/**
+ * How often a busy file is tried again. Opening pauses for `openRetryMillis` each time, so it gives up after about 10
+ * seconds. `retryWhileBusy` pauses for 2 milliseconds, so it gives up after about 2 seconds.
+ */
 const openRetries = 1000
 
 /**

@@ -35,36 +35,51 @@ export const laterMillis = 86_400_000
 
 const never = Number.POSITIVE_INFINITY
 
-/** Removes up to about `limit` expired items. Returns when more is due. */
+/**
+ * Removes up to about `limit` expired items. Returns the time at which to sweep again, in milliseconds since 1970. That
+ * is the present time if expired items are left, and `undefined` or `never` if no further sweep is needed.
+ */
 type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | undefined
 
 /**
- * Sweeps a map. Only the application's code can compute the index cells of an entry. So if the map has indexes, this
- * removes the entries first, and then searches the indexes for cells without an entry (`pass.ts`).
+ * Sweeps a map. Three groups of its cells matter here:
+ * - The entries, under `entryPrefix`.
+ * - The expiry cells, under `expiryPrefix`. Each entry that expires has one, and they are ordered by the expiry time.
+ * - The index cells, which make up the indexes that the application has declared (`mapIndexes`).
+ *
+ * Only the application's code can compute the index cells of an entry. So if the map has indexes, this removes the
+ * entries first, and then searches the indexes for cells without an entry (`pass.ts`).
  */
-const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
+const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, name }, limit) => {
   const hooks: Hooks = {
-    beforeChange: (tx, key, before, after) => indexes.update(tx, key, before, after),
-    beforeRemovals: (tx, removed) => indexes.prefetchRemovals(tx, removed)
+    beforeChange: (tx, key, before, after) => mapIndexes.update(tx, key, before, after),
+    beforeRemovals: (tx, removed) => mapIndexes.prefetchRemovals(tx, removed)
   }
   const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
   // A removal decodes no key, so any Schema will do.
-  const indexes = new MapIndexes(base, new KeyOf(Schema.String, name))
-  const generations = indexes.records.list(tx)
+  const mapIndexes = new MapIndexes(base, new KeyOf(Schema.String, name))
+  const generations = mapIndexes.records.list(tx)
   if (generations.length === 0) return Items.evictSome(base, tx, limit)
   const next = continuePass(tx, base, limit, {
-    items: index,
+    // The pass finds the expired entries by going through their expiry cells.
+    items: expiryPrefix,
     isOrdered: true,
-    expiryOf: ({ key }) => decodePart(key, index.length).part as number,
+    expiryOf: ({ key }) => decodePart(key, expiryPrefix.length).part as number,
     remove: (expired) => Items.evictExpired(base, tx, expired.length),
     indexCells: indexCellsPrefix(meta),
-    itemOf: (cell) => items + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
+    // Returns the key of the entry that an index cell points to.
+    itemOf: (cell) => entryPrefix + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
   return generations.some((each) => removeStaleFlagsIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
 }
 
-/** An index without cells has no stale ones, so it needs no stale flags. Returns whether some may be left. */
+/**
+ * A *stale flag* says that an index may still have cells for an earlier value of an entry (`Generations.ts`). An index
+ * without any cells needs no such flags, so this removes up to `limit` of them. Returns true if it has reached that
+ * limit, so that more may be left.
+ */
 const removeStaleFlagsIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
+  // Returns the range of the first cells of one kind. The kind "by" is the index cells, and "stale" the stale flags.
   const first = (kind: "by" | "stale", limit: number) => ({ ...rangeWithin(cellPrefix(meta, kind, generation)), limit })
   if (generation.state !== "ready" || tx.range(first("by", 1)).length > 0) return false
   const staleFlags = tx.range(first("stale", limit))
@@ -131,7 +146,11 @@ const sweepCollection = (tx: TxView, name: string, limit: number): number | unde
   return ofKind === undefined ? tx.nowMillis() + laterMillis : ofKind(tx, new Collection({ name, kind }), limit)
 }
 
-/** Removes the last term of an election, or the generation of a barrier, once it is old and not in use. */
+/**
+ * Removes the cell that an election or a barrier leaves behind, once it is old and not in use. For an election, that
+ * cell has the last term. For a barrier, it has the *generation*: how often the barrier has released its callers. (That
+ * is unrelated to the generation of an index.) If the cell must stay, returns the time at which to look again.
+ */
 const sweepUnused = <A extends { readonly atMillis: number }>(
   tx: TxView,
   key: Key,
@@ -147,13 +166,19 @@ const sweepUnused = <A extends { readonly atMillis: number }>(
   return undefined
 }
 
-/** Removes some of what has expired in the subject of a reminder. Returns when more is due, if ever. */
+/**
+ * Removes some of what has expired in `subject`, the key by which a reminder names a collection, an election or a
+ * barrier. Returns the time at which to sweep again, in milliseconds since 1970, or `undefined` if there is no need.
+ */
 export const sweep = (tx: TxView, subject: Key, limit: number): number | undefined => {
   if (subject.startsWith(shared.elections))
+    // An election is in use while `record`, the cell of its leader's lock, exists.
     return sweepUnused<Coordination.TermValue>(tx, subject, ({ record }) => tx.get(record) !== undefined)
   if (subject.startsWith(shared.barriers)) {
-    const end = Coordination.generationKey(subject)
-    return sweepUnused(tx, end, () => tx.range({ start: subject, end, limit: 1 }).length > 0)
+    // The generation is the last cell of a barrier. The cells before it belong to callers that wait at the barrier, or
+    // have just been released. So the barrier is in use if there is any cell before the generation.
+    const generationKey = Coordination.generationKey(subject)
+    return sweepUnused(tx, generationKey, () => tx.range({ start: subject, end: generationKey, limit: 1 }).length > 0)
   }
   const [name] = decode(subject)
   const { changeCount } = tx

@@ -16,6 +16,7 @@ import { countFailure } from "./errors/countFailure.ts"
 
 type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
+/** Returns a function that tries to encode a value with `schema`, and dies if the value does not fit. */
 const checkOf = (what: string, schema: Schema.Constraint) => {
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
   return (value: unknown) =>
@@ -24,11 +25,21 @@ const checkOf = (what: string, schema: Schema.Constraint) => {
     )
 }
 
-/** Collections have decoded their values with the same Schemas, and need no check. */
+/**
+ * Returns a wrapper for the effect that runs one operation of a member. For a function or a query, the wrapper checks
+ * the effect's result or error against the operation's Schemas, and dies if it does not fit. For other members, such as
+ * collections, it changes nothing: they have decoded their values with the same Schemas.
+ */
 export const conforming = ({ name, need, store }: Member, { error, mode, success }: Operation): Check => {
+  // `need` is the kind of right that a caller needs. It is "function" for both functions and queries.
   if (need !== "function") return identity
-  const [result, failure] = [checkOf("result", success), checkOf("error", failuresOf(error))]
-  // A function is checked within its transaction, which counts the defect.
-  const counted = (value: unknown) => Effect.tapCause(result(value), (cause) => countFailure(store!, name, cause))
-  return (run) => Effect.tap(Effect.tapError(run, failure), mode === "write" ? result : counted)
+  const checkResult = checkOf("result", success)
+  const checkError = checkOf("error", failuresOf(error))
+  // A query's result is checked after its transaction has succeeded. So the reports of this process, which count failed
+  // transactions, must be told of a mismatch.
+  const checkAndCount = (value: unknown) =>
+    Effect.tapCause(checkResult(value), (cause) => countFailure(store!, name, cause))
+  // The mode "write" means a function. Its result is checked within its transaction, so a mismatch fails that
+  // transaction, and is counted with it.
+  return (run) => Effect.tap(Effect.tapError(run, checkError), mode === "write" ? checkResult : checkAndCount)
 }

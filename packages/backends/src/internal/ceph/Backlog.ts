@@ -3,9 +3,16 @@
  * which are the objects that have the cells. `Flusher.ts` asks whether a flush is due, and `Committer.ts` whether
  * writers must wait for one. No I/O.
  *
- * With the default settings, a flush is due at 20,000 cells, and writers wait from 40,000 on. The last write before
- * that may have added `maxRowCells`. So a flush has fewer cells than the 100,000 of a full shard, and no shard grows to
- * twice its limit.
+ * The backlog is measured in *flushes*. One flush is the size at which a flush is due: by default 20,000 cells, or 4
+ * MiB of log rows. There are three thresholds:
+ * - At 1 flush, a flush is due.
+ * - At 2 flushes, the backlog is *full*, and writers of large rows wait.
+ * - At 3 flushes, writers of small rows wait as well.
+ *
+ * The thresholds also limit how far a shard can grow before it is split. By default, a large row is admitted while the
+ * backlog has fewer than 40,000 cells, and that row adds at most 60,000 (`maxRowCells`). So a flush copies fewer than
+ * 40,000 + 60,000 = 100,000 cells. The limit of a shard (`shardCells`) is 100,000 cells, too. So even if all these
+ * cells go to one shard that is at its limit, that shard stays below twice the limit.
  */
 import type { Unflushed } from "./Unflushed.ts"
 
@@ -39,9 +46,13 @@ export class Backlog {
   }
 
   /**
-   * Whether a log row of this size may be written now. Small rows are admitted beyond a full backlog, so that an import
-   * doesn't stop other processes. That reserve is less than a full backlog, because what is written during a flush
-   * remains after it. With a larger reserve, small rows could keep the backlog full, and starve large rows.
+   * Whether a log row of this size may be written now. A large row must wait once the backlog is full, at 2 flushes. A
+   * small row is admitted up to 3 flushes, so that an import, which keeps the backlog full, doesn't stop the small
+   * commits of other processes.
+   *
+   * The extra room for small rows is only 1 flush, because what is written while a flush runs is still in the backlog
+   * afterwards. If there were room for 2 more, small rows alone could fill the backlog again during each flush, and a
+   * large row would never be admitted.
    */
   admits(rowBytes: number): boolean {
     return rowBytes <= smallRowBytes ? this.flushes < 3 : !this.isFull
@@ -49,7 +60,8 @@ export class Backlog {
 
   /** The size of the backlog, as a multiple of that at which a flush is due. */
   private get flushes(): number {
-    // A cell that is written again during a flush remains, too. So it counts again.
+    // `writes` counts a cell once for each row that changes it. A flush covers only the rows that were there when it
+    // began. So a cell that is written again while the flush runs needs another flush, and must count again.
     return Math.max(this.unflushed.bytes / flushBytes, this.unflushed.writes / this.flushCells)
   }
 }

@@ -149,7 +149,10 @@ export class CephStore {
     return this.isClosed || now - this.othersSeenAt < othersSeenMillis ? -1 : version
   }
 
-  /** Whether no other process can commit now. */
+  /**
+   * Whether this process has the writer lease, as far as it knows. Other processes normally wait with their commits
+   * meanwhile. But this is only a hint, because one of them may take the lease over.
+   */
   get hasLease(): boolean {
     return this.lease.isOurs
   }

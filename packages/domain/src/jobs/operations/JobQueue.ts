@@ -21,20 +21,36 @@ export interface JobIds {
   readonly cells: JobStates
 }
 
-/** The rows of an inbox that a call depends on. Default: all of its own queue. */
+/**
+ * Narrows down which rows of the inbox matter to a call: those of the job `id`, or those of another `queue`. By
+ * default, all rows of the call's own queue matter.
+ */
 export interface Subject {
   readonly id?: string | undefined
   readonly queue?: string
 }
 
-/** Lets a call see the jobs that SQL has added (`inbox/CatchUp.ts`). */
+/**
+ * Lets a call see the jobs that SQL has added. Such a job is at first only a *row* in the queue's inbox. To *relay* the
+ * inbox is to turn its rows into ordinary jobs, in separate commits. `inbox/CatchUp.ts` implements this.
+ */
 export interface CatchesUp {
   readonly isEnabled: boolean
-  /** Returns the result of `read`, unless rows must be relayed first. Then the transaction starts over. */
+  /**
+   * Runs `read`, and checks whether rows wait in the inbox. If none do, returns the result of `read`. Otherwise the
+   * attempt ends, the inbox is relayed, and the transaction starts over, so that `read` then sees these jobs.
+   */
   before<A>(tx: TxView, read: () => A, subject?: Subject): A
-  /** Like `before`, for a result that the caller may compare with its other reads, or wait on. */
+  /**
+   * Like `before`, for a call whose result goes to the user's transaction. SQL may add rows while that transaction goes
+   * on. So the inbox is checked once more when the transaction's body has ended, and every few seconds if the
+   * transaction waits for a change.
+   */
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A
-  /** Like `before`, for a call of several transactions. */
+  /**
+   * Relays the rows that wait at this moment, and reads nothing else. A call that consists of several transactions,
+   * such as a bulk operation, runs this once at its start.
+   */
   readonly now: Effect.Effect<void, StoreError, any>
 }
 
@@ -48,6 +64,7 @@ export interface JobQueue<A> extends JobIds {
  * the first. Throws `StoreError` (`InvalidInput`) if the id is not valid.
  */
 export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJob | undefined => {
+  // Encoding the id validates it, and throws if it is invalid. The encoded key is not needed.
   ids.encode(cells.jobs, id)
   return cells.getJob(tx, id)
 }
@@ -57,8 +74,12 @@ export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): Sto
   queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })
 
 /**
- * When a transaction reads a value that a newer Schema has written, it may see only some of its fields. It notes that
- * under the value's key (`newerReads`). A job's cell moves with its state, so this returns a fixed key for the note.
+ * A process may see only some fields of a value that a newer Schema has written. When a transaction reads such a value,
+ * that is recorded as a *sighting*, so that a later write which would lose the unseen fields can be refused.
+ * `newerReads` keeps the sightings of each transaction, usually under the key of the value's cell.
+ *
+ * A job's cell gets another key whenever its state changes. So the sighting of a job is kept under the key that this
+ * function returns, which depends only on the queue and the id.
  */
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
 
@@ -85,6 +106,8 @@ export const decodeValue = <A>(
 export const shownValue = <A>(queue: JobQueue<A>, tx: TxView, job: StoredJob) =>
   Result.match(decodeValue(queue, tx, job), {
     onSuccess: (value) => {
+      // The user gets this value, and might write it back. So `track` records a sighting, if only a part of the value
+      // is visible. `isAny` is false until this process has read any value of a newer Schema.
       if (newerReads.isAny)
         queue.base.values.track(tx, queue.cells.getValue(tx, job)!, sightingKey(queue.cells, job.id))
       return { value: Option.some(value) }

@@ -27,6 +27,9 @@ import { PendingCommit, type Resolution, unknownCommit } from "./PendingCommit.t
 const tooOldBackoffMillis = 32
 const attemptsWithoutBackoff = 4
 
+/** As the time of a commit, this means: read the engine's clock when the commit's batch is built. */
+const timeOfBatch = -1
+
 /** A commit whose caller was interrupted before the outcome arrived, and what it took. */
 export interface InterruptedCommit {
   readonly pending: PendingCommit
@@ -166,8 +169,9 @@ const submit = (
       resume(Effect.succeed({ _tag: "Failed", error: overload }))
       return undefined
     }
+    // A transaction that has another clock than the engine, such as a test clock, gives its commit the time itself.
     const clock = transaction.clock()
-    const atMillis = isSameClock(clock, engine.clock) ? -1 : engine.nowMillis(clock)
+    const atMillis = isSameClock(clock, engine.clock) ? timeOfBatch : engine.nowMillis(clock)
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
     if (PendingCommit.is(pending)) {
       if (writes.length > 0) pending.turn = turnRuleOf(engine, attempt)
@@ -184,11 +188,14 @@ const submit = (
     // Notes what the commit takes, so that these items can be requeued if the caller is interrupted and never gets
     // them.
     const requeueAtEnd = (): void => {
+      // `hooks` are the effects that were given to `Tx.onCommit`. They run once the commit has taken effect, and may
+      // pass the items on. So the items of a transaction that has any are not requeued.
       const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
       if (taken !== undefined) engine.interruptedCommits.set(transaction, { pending, taken })
     }
-    // A patient transaction asks for the outcome after `CommitUnknown` (`untilKnown`). If it is interrupted meanwhile,
-    // the finalizer that is returned below still runs.
+    // A *patient* transaction waits for the end of an outage instead of failing. After `CommitUnknown`, it asks the
+    // store for the outcome (`untilKnown`). If it is interrupted meanwhile, the finalizer that is returned below still
+    // runs.
     pending.observe((resolution) =>
       resume(
         transaction.patience === undefined
@@ -206,16 +213,20 @@ const submit = (
     })
   })
   const { speculativeReads } = groupCommit
-  // The attempt may have read a version beyond the lineage, perhaps that of a batch in flight. A commit that is queued
-  // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
-  // this one, it waits for the outcome of that batch first.
+  // The attempt may have read at a newer version than the last one that this engine's lineage has reached. That happens
+  // when the store has applied a batch of this engine, and the reply is still on its way. A commit that is queued in
+  // that moment belongs to no lineage, so other transactions can't read its writes speculatively.
+  // That matters if the transaction has a `contender`, because others may then be queuing for its keys. So such a
+  // transaction first waits for the reply to that batch, and then calls `submit` again.
   const unanswered = transaction.contender !== undefined ? groupCommit.mayHaveMade(attempt.version) : undefined
   const again = () => submit(engine, attempt, writes, exit)
   if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
-  // The attempt has read pending writes of a lineage that has ended. It must wait for their outcomes before it can
-  // commit.
+  // The usual case: the attempt has not read speculatively, or this engine can still compare its reads with all commits
+  // since. Its commit is queued at once.
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
     return submitted
+  // Otherwise the attempt may have read pending writes that can still fail, for example because their lineage has
+  // ended. It must wait for the outcomes of those commits before it can commit.
   return Effect.matchEffect(attempt.engine.reader.awaitDependencies!(attempt), {
     onSuccess: () =>
       attempt.ending === undefined ? again() : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.ending }),
@@ -224,8 +235,12 @@ const submit = (
 }
 
 /**
- * If a commit got no response, asks for its outcome until the store answers. It stays unknown if the store can't tell.
- * An interruption also ends the questions of an uninterruptible caller, and then this calls `onInterrupt`.
+ * If a commit has failed with `CommitUnknown`, asks the store for its outcome, and repeats the question for as long as
+ * the store is unavailable. Returns `resolution` unchanged if it is anything else, or if the outcome can't be found
+ * out.
+ *
+ * An outage may never end. So the pause between two questions can be interrupted, even if the caller is in an
+ * uninterruptible region (`Outages.retry`). This function then calls `onInterrupt`, and the outcome stays unknown.
  */
 const untilKnown = (
   engine: Engine,
@@ -242,6 +257,7 @@ const untilKnown = (
   })
   return Effect.match(engine.outages.retry(outcome, isOutage), {
     onFailure: (error) => {
+      // `retry` tries again after every outage error. It fails with one only if its pause was interrupted.
       if (error.isOutage) onInterrupt()
       return resolution
     },

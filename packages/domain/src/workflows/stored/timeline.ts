@@ -1,7 +1,25 @@
 /**
  * Turns the journal of an execution into what people want to see: its steps and waits, in the order of time.
- * `inspect.ts` shows that time line. Runs also use this file, to name entries in their messages. A *label* is the kind
- * and the name of an entry. Pure.
+ * `inspect.ts` shows that time line. Runs also use this file, to name entries in their messages. Pure.
+ *
+ * A stored journal is a list of pairs `[[workflow, id, kind, name], entry]`. A *label* is the kind and the name of an
+ * entry, with a space between them, such as `step charge/1`. `entries.ts` lists all kinds. The time line shows these:
+ * - `step`: the outcome of a step.
+ * - `begun`: a step that has no outcome yet. Its value is `lost` if it was interrupted because it lost a race.
+ * - `clock`: a durable sleep. Its value is the time at which the sleep ends.
+ * - `signal`: the outcome of a `DurableDeferred`, a race, a child or an item of a `DurableQueue`.
+ * - `owned`: a child or an item that this execution has started, and may stop. Its state is `stopped` if no outcome
+ *   will come.
+ * - `detached`: a child that this execution has started, and never stops.
+ * - `interrupt`: a request to interrupt the execution.
+ *
+ * The names have these forms:
+ * - A step: `NAME/ATTEMPT`.
+ * - A sleep: `DurableClock/NAME`. In a compensation, ` (for LABEL)` may follow, which names the work that is undone.
+ * - The backoff of `Activity.retry`: a sleep whose NAME is `Activity.retry/STEP/ATTEMPT`.
+ * - A race: `raceAll/NAME`.
+ * - A child: `child/WORKFLOW/ID`.
+ * - An item: `DurableQueue/QUEUE/ID`.
  */
 import type * as Schema from "effect/Schema"
 import {
@@ -37,7 +55,7 @@ export interface Event {
   readonly child?: { readonly workflow: string; readonly id: string } | undefined
 }
 
-const { child: ofChild, clock: ofClock, item: ofItem, race: ofRace, retry: ofRetry } = prefixes
+const { child: childPrefix, clock: clockPrefix, item: itemPrefix, race: racePrefix, retry: retryPrefix } = prefixes
 
 /** Returns the value of an outcome, or its errors and defects. */
 export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: Ending } => {
@@ -50,20 +68,23 @@ export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: E
   return { outcome: isDefect ? "defect" : "failure", value: errors.length === 1 ? errors[0]! : errors }
 }
 
+/** Splits a name at its last slash: `charge/1` becomes `charge` and `1`. */
 const splitLast = (name: string) =>
   [name.slice(0, name.lastIndexOf("/")), name.slice(name.lastIndexOf("/") + 1)] as const
 
+/** Returns the name under which people see a sleep: the one that the user gave it, or `backoff of STEP`. */
 const sleepName = (name: string): string => {
-  const given = name.slice(ofClock.length).replace(/ \(for .*\)$/, "")
-  return given.startsWith(ofRetry) ? `backoff of ${splitLast(given.slice(ofRetry.length))[0]}` : given
+  const given = name.slice(clockPrefix.length).replace(/ \(for .*\)$/, "")
+  return given.startsWith(retryPrefix) ? `backoff of ${splitLast(given.slice(retryPrefix.length))[0]}` : given
 }
 
-/** Says what a label of `Suspension.waitsFor` stands for. */
+/** Takes the label of something that a suspended execution waits for, and returns the kind and name to show for it. */
 export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
   const name = label.slice(label.indexOf(" ") + 1)
+  // An execution is suspended on a step only if that step waits for data, with `Tx.retry`.
   if (label === labelOf("step", name)) return { kind: "data", name: splitLast(name)[0] }
-  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name) }
-  if (name.startsWith(ofChild)) return { kind: "child", name: splitLast(name.slice(ofChild.length))[0] }
+  if (name.startsWith(clockPrefix)) return { kind: "sleep", name: sleepName(name) }
+  if (name.startsWith(childPrefix)) return { kind: "child", name: splitLast(name.slice(childPrefix.length))[0] }
   return { kind: "signal", name }
 }
 
@@ -71,10 +92,12 @@ export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
 export const describe = (label: string): string => {
   const [kind, name] = partsOf(label)
   const named = (what: string, text: string) => `${what} ${JSON.stringify(text)}`
+  // Messages list the work that must still be undone. A compensation is listed by the step that it undoes. A workflow
+  // can also add finalizers that belong to no step. They have no names, so one phrase stands for all of them.
   if (kind === "finalizers") return "what a finalizer without a step undoes"
   if (kind === "step") return named("the step", splitLast(name)[0])
-  if (name.startsWith(ofRace)) return named("the race", name.slice(ofRace.length))
-  if (name.startsWith(ofItem)) return named("an item of the queue", splitLast(name.slice(ofItem.length))[0])
+  if (name.startsWith(racePrefix)) return named("the race", name.slice(racePrefix.length))
+  if (name.startsWith(itemPrefix)) return named("an item of the queue", splitLast(name.slice(itemPrefix.length))[0])
   const other = awaited(label)
   return named(`the ${other.kind}`, other.name)
 }
@@ -87,11 +110,19 @@ export const listOf = (labels: ReadonlyArray<string>): string => {
   return all.slice(0, maxListed).join(", ") + (all.length > maxListed ? ` and ${all.length - maxListed} more` : "")
 }
 
-/** Returns the labels of the work that has succeeded, or may have, and whose compensation has not run. */
+/**
+ * Returns the labels of the work that has succeeded, or may have, and whose compensation has not run.
+ *
+ * Work inside `withCompensation` has an entry of the kind `compensation`, whose name is the label of that work. Its
+ * value is `open` from just before the work begins, `owed` once Effect has registered the compensation, and `done` once
+ * the compensation has run.
+ */
 export const notUndone = (journal: Journal): Array<string> =>
   [...journal.all("compensation")].flatMap(([label, { value }]) => {
     if (value !== "open") return value === "owed" ? label : []
     const [kind, name] = partsOf(label)
+    // The entry is `open`, so it depends on the work whether there is something to undo. Work with an outcome counts
+    // unless it has failed. Work without one counts if it has begun, except for a child or an item that was stopped.
     const outcome = journal.get(kind, name)
     if (outcome !== undefined) return isFailure(outcome) ? [] : label
     const hasBegun =
@@ -101,11 +132,13 @@ export const notUndone = (journal: Journal): Array<string> =>
     return hasBegun ? label : []
   })
 
-const ofStep = (key: string, what: Omit<Event, "kind" | "name">): Event | undefined => {
+/** Returns the event for a step, or `undefined` if the step is not shown. `key` is `NAME/ATTEMPT`. */
+const stepEvent = (key: string, what: Omit<Event, "kind" | "name">): Event | undefined => {
   const [name, attempt] = splitLast(key)
-  // `Activity.retry` reads the time in a step, and a short sleep is a step.
-  if (name.startsWith(ofRetry)) return undefined
-  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name), ...what, outcome: "none" }
+  // Two kinds of steps are not the user's. `Activity.retry` reads the time in a step, which is not shown. A short sleep
+  // is stored as a step, and is shown as a sleep.
+  if (name.startsWith(retryPrefix)) return undefined
+  if (name.startsWith(clockPrefix)) return { kind: "sleep", name: sleepName(name), ...what, outcome: "none" }
   return { kind: "step", name, attempt: Number(attempt), ...what }
 }
 
@@ -115,34 +148,38 @@ const ofStep = (key: string, what: Omit<Event, "kind" | "name">): Event | undefi
  */
 export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sinceMillis: number): Array<Event> => {
   const signals = new Map(journal.flatMap(([[, , kind, name], entry]) => (kind === "signal" ? [[name, entry]] : [])))
-  const left = new Set(waitsFor)
-  const waitingOrNone = (signal: string) => (left.delete(labelOf("signal", signal)) ? "waiting" : "none")
-  const ofChildRef = (name: string, [workflow, id]: Ref, startMillis: number, isStopped: boolean): Event => {
+  // The waits that no event shows yet. Those that remain at the end get events of their own.
+  const unshownWaits = new Set(waitsFor)
+  // Returns "waiting" if the execution waits for this signal, and otherwise "none". The caller shows that wait in its
+  // event, so this also removes it from `unshownWaits`.
+  const takeWait = (signal: string) => (unshownWaits.delete(labelOf("signal", signal)) ? "waiting" : "none")
+  const childEvent = (name: string, [workflow, id]: Ref, startMillis: number, isStopped: boolean): Event => {
     const end = signals.get(name)
-    const result = end ? resultOf(end.value) : ({ outcome: isStopped ? "interrupted" : waitingOrNone(name) } as const)
+    const result = end ? resultOf(end.value) : ({ outcome: isStopped ? "interrupted" : takeWait(name) } as const)
     return { kind: "child", name: workflow, child: { workflow, id }, startMillis, endMillis: end?.at, ...result }
   }
+  // `at` is when the entry was made, and `took` is how long its step had run by then.
   const eventOf = ([[, , kind, name], { at, took = 0, value }]: Stored[number]): Event | undefined => {
     const times = { startMillis: at - took, endMillis: at }
-    if (kind === "step") return ofStep(name, { ...times, ...resultOf(value) })
+    if (kind === "step") return stepEvent(name, { ...times, ...resultOf(value) })
     if (kind === "begun")
-      return ofStep(name, { outcome: value === "lost" ? "interrupted" : "waiting", startMillis: at })
+      return stepEvent(name, { outcome: value === "lost" ? "interrupted" : "waiting", startMillis: at })
     if (kind === "clock")
-      return { kind: "sleep", name: sleepName(name), outcome: waitingOrNone(name), ...times, endMillis: Number(value) }
-    if (kind === "signal" && !name.startsWith(ofChild)) {
-      const isRace = name.startsWith(ofRace)
-      const named = isRace ? ({ kind: "race", name: name.slice(ofRace.length) } as const) : { kind, name }
+      return { kind: "sleep", name: sleepName(name), outcome: takeWait(name), ...times, endMillis: Number(value) }
+    if (kind === "signal" && !name.startsWith(childPrefix)) {
+      const isRace = name.startsWith(racePrefix)
+      const named = isRace ? ({ kind: "race", name: name.slice(racePrefix.length) } as const) : { kind, name }
       return { ...named, ...times, ...resultOf(value) }
     }
     // The casts are right, because the kind of an entry says what it has.
-    if (kind === "detached") return ofChildRef(name, value as Ref, at, false)
+    if (kind === "detached") return childEvent(name, value as Ref, at, false)
     const owned = kind === "owned" ? (value as Owned) : undefined
-    if (owned && "child" in owned) return ofChildRef(name, owned.child, at, owned.state === "stopped")
+    if (owned && "child" in owned) return childEvent(name, owned.child, at, owned.state === "stopped")
     return kind === "interrupt" && name === "" ? { kind, name, outcome: "none", ...times } : undefined
   }
   const stored = journal.flatMap((each) => eventOf(each) ?? []).sort((a, b) => a.startMillis - b.startMillis)
   return [
     ...stored,
-    ...Array.from(left, (label): Event => ({ ...awaited(label), outcome: "waiting", startMillis: sinceMillis }))
+    ...Array.from(unshownWaits, (label): Event => ({ ...awaited(label), outcome: "waiting", startMillis: sinceMillis }))
   ]
 }

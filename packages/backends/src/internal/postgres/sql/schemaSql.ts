@@ -102,6 +102,18 @@ left join lateral (
 ) l on true;
 `
 
+/**
+ * Creates the tables. Some columns need more explanation than fits beside them:
+ * - `stores.version_watermark` rises when the store forgets a client, to the `version_watermark` of that client. A
+ *   request that has read at a lower version may repeat one whose outcome is forgotten. So it is refused, unless its
+ *   client has a row, and its sequence is at least the `first_sequence` of that row.
+ * - `stores.timeline` helps to tell a plain restart of the server from a promotion, a recovery or a copy. Only a plain
+ *   restart keeps the text that the function `timeline` returns (`openSql.ts`).
+ * - `stores.restarts_until` moves on by a week with each restart that begins an epoch. While it is too far in the
+ *   future, a restart begins no epoch.
+ * - `cells.generation` lets a lookup skip the replaced rows that PostgreSQL has not removed yet. An update begins a new
+ *   generation only if the row is no longer in the page `last_page`.
+ */
 const tablesSql = (schema: string): string => `
 -- The format of the tables and functions. It is a view and not a table, so that the number survives TRUNCATE and a dump
 -- without data.
@@ -109,18 +121,18 @@ create view ${schema}.format as select 0 as version;
 
 -- One row for each store. Few commits update it.
 create table ${schema}.stores (
-  id int primary key,                          -- random, so that no store inherits rows that another has left
+  id int primary key,                          -- random, so that a new store inherits no rows of an earlier one
   name text collate "C" not null unique,
-  place text collate "C" not null default gen_random_uuid(), -- tells the store from others of that name
+  place text collate "C" not null default gen_random_uuid(), -- tells apart stores that have the same name
   created timestamptz not null default clock_timestamp(),
-  past_epochs bigint[] not null default '{}',  -- the first and the last version of the latest ones
+  past_epochs bigint[] not null default '{}',  -- the first and the last version of each recent past epoch
   epoch_start bigint not null,                 -- the version at which this epoch began
   log_start bigint not null,                   -- the log has every commit after this version
-  version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown
+  version_watermark bigint not null default 0, -- requests of unknown clients must have read at this version or later
   has_clients boolean not null default false,
-  has_fence boolean not null default false,    -- add_job must look whether the store has moved
-  timeline text,                               -- where the store was when it got its mark
-  restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
+  has_fence boolean not null default false,    -- if true, add_job checks whether the store is moving or has moved
+  timeline text,                               -- what the function timeline returned when this epoch began
+  restarts_until timestamptz                   -- limits how many epochs restarts of the server may use up
 );
 
 -- The cells of all stores. The table also has three other kinds of rows, which the column store tells apart:
@@ -134,8 +146,8 @@ create table ${schema}.cells (
   key bytea not null,
   version bigint not null,
   value bytea not null,
-  generation bigint not null default 0, -- the version of a recent write, by which a lookup skips replaced rows
-  last_page bytea,                      -- where the row was before its last update
+  generation bigint not null default 0, -- the version of a recent write. Lookups begin at the highest one
+  last_page bytea,                      -- the page of the table that had this row before its last update
   primary key (store, key, generation)
 ) with (fillfactor = 70, ${vacuumOften});
 
@@ -143,9 +155,9 @@ create table ${schema}.cells (
 -- store. Rows are never updated, because the updates of one row get slower while any transaction on the server stays open.
 create table ${schema}.log (
   store int not null,
-  version bigint not null,     -- of the last commit of the batch
+  version bigint not null,     -- the version of the last commit of the batch
   durable bigint not null,     -- whoever sees this row can rely on the commits up to this version
-  total_bytes bigint not null, -- of this row and all earlier ones of the epoch
+  total_bytes bigint not null, -- the size of this row and of all earlier rows of the epoch together
   -- One element for each commit.
   clients bytea[] not null,
   sequences bigint[] not null,
@@ -157,7 +169,7 @@ create table ${schema}.log (
   old_values bytea[] not null,
   new_values bytea[] not null,
   freed bytea[],               -- the references of the large values that no cell has after this batch
-  waits_since timestamptz,     -- if earlier batches wait for a receipt: since when none has come
+  waits_since timestamptz,     -- if earlier batches still wait for a receipt: when that wait began
   written timestamptz not null default clock_timestamp(),
   writer int not null default pg_backend_pid(),
   primary key (store, version)
@@ -172,11 +184,11 @@ create table ${schema}.clients (
   name bytea not null,
   revision bigint not null,
   used_at timestamptz not null,
-  sequence_watermark bigint not null, -- lower sequences are forgotten and refused
-  first_sequence bigint not null,     -- lower ones may have had an outcome before the store forgot this client
-  version_watermark bigint not null,  -- above the base of each recorded request
+  sequence_watermark bigint not null, -- requests with a lower sequence are refused: their outcomes are forgotten
+  first_sequence bigint not null,     -- requests with a lower sequence may belong to a forgotten row of this client
+  version_watermark bigint not null,  -- higher than the version at which any recorded request has read
   sequences bigint[] not null,
-  outcomes bigint[] not null,         -- v + 1: committed at version v. -1: rejected
+  outcomes bigint[] not null,         -- for each sequence: v + 1 if it committed at version v, or -1 if rejected
   primary key (store, name, revision)
 ) with (toast_tuple_target = 8160, ${vacuumOften});
 ${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
