@@ -243,8 +243,8 @@ export class Backend extends Context.Service<
     readonly external?: ExternalTransactions | undefined
     readonly inbox?: Inbox | undefined
     /**
-     * Whether this process has the writer lease, for stores in which one process writes at a time. Optional. Meanwhile no
-     * other process can cause a conflict, so the engine retries immediately.
+     * Whether this process has the writer lease, for stores in which one process writes at a time. Optional. Meanwhile the
+     * other processes wait, so the engine retries without a backoff.
      */
     readonly hasWriterLease?: (() => boolean) | undefined
   }

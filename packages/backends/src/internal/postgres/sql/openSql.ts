@@ -158,7 +158,7 @@ begin
 end $$;
 `
 
-export const openSql = (schema: string): string => `
+const timelineSql = (schema: string): string => `
 -- Returns a text that says where the store is: its database, the table and the transaction that its witness was written
 -- in, and the timeline of the write-ahead log. A plain restart keeps the text. A promotion, a point-in-time recovery, a
 -- copy of the database, or a copy of the rows of the store changes it.
@@ -172,7 +172,9 @@ exception when insufficient_privilege or feature_not_supported or object_not_in_
   -- Some hosted services don't show their write-ahead log.
   return place;
 end $$;
+`
 
+export const openSql = (schema: string): string => `${timelineSql(schema)}
 -- Creates the store if there is none, and returns true in that case. Begins an epoch if the store may have lost
 -- commits, or if its epoch is not yet later than that of the version in the third argument. It keeps the lock of the
 -- store until the transaction ends.

@@ -225,10 +225,12 @@ const findExpiring = (schema: string): string => `
       order by l.version limit 1;
     end if;`
 
+/**
+ * Returns one page of the log after after_version, with a row for each batch that has changed a key on one of the
+ * channels. A change comes with its old value if the key is also on old_channels, and with its new value if it is also
+ * on new_channels. In the last row, last_version is the version at which the page ends. That row may have no commits.
+ */
 const readLog = (schema: string): string => `
--- Returns one page of the log after after_version, with a row for each batch that has changed a key on one of the
--- channels. A change comes with its old value if the key is also on old_channels, and with its new value if it is also
--- on new_channels. In the last row, last_version is the version at which the page ends. That row may have no commits.
 create or replace function ${schema}.read_log(
   namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], wake_keys bytea[],
   old_channels bytea[], old_wake_keys bytea[], new_channels bytea[], new_wake_keys bytea[], safe_bytes bigint

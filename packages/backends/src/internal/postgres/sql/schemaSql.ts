@@ -102,6 +102,25 @@ left join lateral (
 ) l on true;
 `
 
+const clientsTableSql = (schema: string): string => `
+-- The outcomes of the requests of each client. A batch replaces the row by one with the next revision, which is a part
+-- of the primary key. If the key stayed the same, each write would get slower while any transaction on the server stays
+-- open.
+create table ${schema}.clients (
+  store int not null,
+  name bytea not null,
+  revision bigint not null,
+  used_at timestamptz not null,
+  sequence_watermark bigint not null, -- requests with a lower sequence are refused: their outcomes are forgotten
+  first_sequence bigint not null,     -- requests with a lower sequence may belong to a forgotten row of this client
+  version_watermark bigint not null,  -- higher than the version at which any recorded request has read
+  sequences bigint[] not null,
+  outcomes bigint[] not null,         -- for each sequence: v + 1 if it committed at version v, or -1 if rejected
+  primary key (store, name, revision)
+) with (toast_tuple_target = 8160, ${vacuumOften});
+${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
+`
+
 /**
  * Creates the tables. Some columns need more explanation than fits beside them:
  * - `stores.version_watermark` rises when the store forgets a client, to the `version_watermark` of that client. A
@@ -175,24 +194,7 @@ create table ${schema}.log (
   primary key (store, version)
 ) with (${vacuumOften});
 ${compressionSql(schema)}
-
--- The outcomes of the requests of each client. A batch replaces the row by one with the next revision, which is a part
--- of the primary key. If the key stayed the same, each write would get slower while any transaction on the server stays
--- open.
-create table ${schema}.clients (
-  store int not null,
-  name bytea not null,
-  revision bigint not null,
-  used_at timestamptz not null,
-  sequence_watermark bigint not null, -- requests with a lower sequence are refused: their outcomes are forgotten
-  first_sequence bigint not null,     -- requests with a lower sequence may belong to a forgotten row of this client
-  version_watermark bigint not null,  -- higher than the version at which any recorded request has read
-  sequences bigint[] not null,
-  outcomes bigint[] not null,         -- for each sequence: v + 1 if it committed at version v, or -1 if rejected
-  primary key (store, name, revision)
-) with (toast_tuple_target = 8160, ${vacuumOften});
-${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
-${turnsTableSql(schema)}${headsSql(schema)}`
+${clientsTableSql(schema)}${turnsTableSql(schema)}${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
   [openSql, dropSql, lostValueSql, readSql, turnsSql, commitSql, changesSql, commitWithSql, inboxSql, fenceSql]
