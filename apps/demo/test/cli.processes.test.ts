@@ -40,8 +40,10 @@ describe("npm start", { timeout: TIMEOUT }, () => {
     const worker = readFileSync(new URL("../src/Worker.ts", import.meta.url), "utf8")
     assert.include(worker, `const retry = ${/Schedule\..*/.exec(stdout)![0]}\n`, "the tour shows the real Schedule")
 
+    // On a busy machine, stderr also has warnings, and these may count commits, too.
+    const progress = stderr.split("\n").filter((line) => / files .* words /.test(line))
     for (const column of ["file", "word", "commit", "conflict"]) {
-      const cells = stderr.matchAll(new RegExp(`([\\d,]+) ${column}s?\\s`, "g"))
+      const cells = progress.join("\n").matchAll(new RegExp(`([\\d,]+) ${column}s?\\b`, "g"))
       const [all, a, b, c, onSecondStore] = Array.from(cells, ([, digits]) => Number(digits!.replaceAll(",", "")))
       assert.strictEqual(a! + b! + c!, all, `the ${column}s of the processes add up`)
       if (column === "word") assert.strictEqual(onSecondStore, all)
