@@ -25,6 +25,8 @@ describe("a recorded store", () => {
         execFileSync(process.execPath, ["--no-warnings", recorder, name, recorded])
         const text = fs.readFileSync(recorded, "latin1")
         fs.writeFileSync(file, zlib.gunzipSync(Buffer.from(text, "base64")))
+        // The recorder has merged the log into the file, so the store opens only if an operator accepts it without a log.
+        if (name === "file") fs.writeFileSync(`${file}-accept`, "")
         yield* checkSample.pipe(Effect.provide(layer(file)), Effect.provideService(Sessions.Lease, Sample.lease))
       }).pipe(Effect.scoped)
     )
