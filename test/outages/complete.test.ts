@@ -13,7 +13,8 @@ const others: Record<string, string> = {
   "Migrations.migrate": "See cases.simulation.test.ts.",
   "PartitionsClass.merge": "See cases.simulation.test.ts.",
   "PartitionsClass.worker": "See cases.simulation.test.ts.",
-  "PostgresTx.transact": "It waits by Tx.retry."
+  "PostgresTx.transact": "It waits by Tx.retry.",
+  "Tx.transactWith": "It waits by Tx.retry."
 }
 
 it("has a row for each public operation that waits or streams", () => {
