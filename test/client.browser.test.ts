@@ -7,7 +7,7 @@ import { Effect, Layer, ManagedRuntime, Redacted } from "effect"
 import { SocketServer } from "effect/socket"
 import { type Browser, chromium } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
-import { Backend } from "@weft/domain"
+import { Backend, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
@@ -21,7 +21,7 @@ const token = "secret"
 /** Serves the game from a store until the test ends. */
 const serveGame = async (backend: Backend["Service"]) => {
   const layer = StoreServer.layerWith(game, { port: 0, token: Redacted.make(token) })
-  const runtime = ManagedRuntime.make(Layer.provide(layer, Layer.succeed(Backend, backend)))
+  const runtime = ManagedRuntime.make(Layer.provide(layer, Store.layer(Layer.succeed(Backend, backend))))
   onTestFinished(() => runtime.dispose())
   const address = await runtime.runPromise(Effect.map(SocketServer.SocketServer, ({ address }) => address))
   return { url: `ws://127.0.0.1:${"port" in address ? address.port : 0}`, stop: () => runtime.dispose() }

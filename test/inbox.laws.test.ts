@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer, Schema } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
-import { DJobs } from "@weft/domain"
+import { DJobs, Store } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import { patientStore } from "@weft/domain/testing/patience"
 import * as Client from "@weft/server/Client"
@@ -67,7 +67,9 @@ onPostgres("the inbox", ({ url }) => {
       yield* Effect.provide(gets(Collections.remote({ mails }).mails, "typed"), Client.layer({ mails }, server))
       yield* Effect.provide(gets(mails, "raw"), patientStore(RemoteStore.layer({ url: server })))
     }).pipe(
-      Effect.provide(Layer.provide(StoreServer.layerWith({ mails }, { port: 0, rawStore: true }), storeAt("served")))
+      Effect.provide(
+        Layer.provide(StoreServer.layerWith({ mails }, { port: 0, rawStore: true }), Store.layer(storeAt("served")))
+      )
     )
   )
 })

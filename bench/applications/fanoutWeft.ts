@@ -42,7 +42,7 @@ export const chat: Chat = {
     })
     const backend = MemoryBackend.layer()
     const options = { port: 0, maxConnections: readers + 24, login: isPrivate ? login : undefined }
-    const server = Layer.provide(StoreServer.layerWith({ latest }, options), backend)
+    const server = Layer.provide(StoreServer.layerWith({ latest }, options), Store.layer(backend))
     const runtime = ManagedRuntime.make(Layer.merge(server, Store.layer(backend)))
     for (let room = 0; room < rooms; room++)
       await runtime.runPromise(messages.setMany(first.map((message) => [[room, message.n], message])))

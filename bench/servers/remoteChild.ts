@@ -14,6 +14,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Store } from "@weft/domain/Store"
 import * as StoreServer from "@weft/server/StoreServer"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { listen } from "../../packages/server/test/support/connection.ts"
@@ -52,7 +53,7 @@ const bare = RpcServer.layer(Bare, { disableTracing: true }).pipe(
   )
 )
 
-const ours = StoreServer.layerWith(collections, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+const ours = StoreServer.layerWith(collections, { port: 0 }).pipe(Layer.provide(Store.layer(MemoryBackend.layer())))
 
 const listenTcp = Effect.map(Layer.build(ours), (context) => Context.get(context, SocketServer).address)
 

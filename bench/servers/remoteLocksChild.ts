@@ -6,6 +6,7 @@ import * as Scope from "effect/Scope"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Store } from "@weft/domain/Store"
 import * as StoreServer from "@weft/server/StoreServer"
 import { answer } from "../support/children.ts"
 
@@ -14,7 +15,9 @@ export const locks = { desk: Lock.make("desk") }
 const api = {
   /** Returns the port. */
   listen: (): Promise<number> =>
-    Layer.build(Layer.provide(StoreServer.layerWith(locks, { port: 0, rawStore: true }), MemoryBackend.layer())).pipe(
+    Layer.build(
+      Layer.provide(StoreServer.layerWith(locks, { port: 0, rawStore: true }), Store.layer(MemoryBackend.layer()))
+    ).pipe(
       Effect.map((context) => {
         const { address } = Context.get(context, SocketServer)
         return "port" in address ? address.port : 0

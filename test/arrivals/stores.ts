@@ -48,7 +48,7 @@ const onServer = <S, X>(client: Layer.Layer<S, X, Protocol>): Way["start"] =>
     const network = new Network(world, { delay: 0, loss: 0 })
     const server = Layer.provide(
       StoreServer.layerWith<{}>(handles, { token: Redacted.make(tokenOf("client")), rawStore: true }),
-      Layer.succeed(Backend, (yield* withCache(random)).engine.backend)
+      Store.layer(Layer.succeed(Backend, (yield* withCache(random)).engine.backend))
     )
     yield* Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost("server")))
     return open(

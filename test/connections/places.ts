@@ -67,7 +67,9 @@ const server = (scheme: string) =>
     lacking: undefined,
     purposes: ["calls"],
     start: Effect.map(
-      Layer.build(Layer.provide(StoreServer.layerWith(office, { port: 0, rawStore: true }), MemoryBackend.layer())),
+      Layer.build(
+        Layer.provide(StoreServer.layerWith(office, { port: 0, rawStore: true }), Store.layer(MemoryBackend.layer()))
+      ),
       (context) => {
         const { address } = Context.get(context, SocketServer)
         const port = "port" in address ? address.port : 0

@@ -74,7 +74,7 @@ it.live("a server and an export refuse handles of another version", () =>
   Effect.gen(function* () {
     for (const handle of [map, other.Lock.make("locks"), space]) {
       const server = Layer.suspend(() => StoreServer.layerWith({ handle }, { port: 0 }))
-      yield* diesWithRefusal(Layer.build(Layer.provide(server, MemoryBackend.layer())))
+      yield* diesWithRefusal(Layer.build(Layer.provide(server, Store.layer(MemoryBackend.layer()))))
     }
     yield* diesWithRefusal(
       Effect.provide(Stream.runDrain(Stream.suspend(() => Archive.export([map]))), Store.layerMemory)
@@ -88,7 +88,7 @@ it.live("a connection refuses remote handles of another version", () => {
   return Effect.gen(function* () {
     const { port } = (yield* SocketServer.SocketServer).address as { port: number }
     assertRefusal(yield* Effect.provide(Effect.flip(visits.get), Client.layer(shop, `weft://127.0.0.1:${port}`)))
-  }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith(shop, { port: 0 }), MemoryBackend.layer())))
+  }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith(shop, { port: 0 }), Store.layer(MemoryBackend.layer()))))
 })
 
 it.live("each version works with its own store", () =>

@@ -205,5 +205,5 @@ it.live("a server offers handles of the other copy, and a connection of that cop
   return Effect.gen(function* () {
     const { port } = (yield* SocketServer.SocketServer).address as { port: number }
     yield* Effect.provide(work, copy.Client.layer(shop, `weft://127.0.0.1:${port}`))
-  }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith(shop, { port: 0 }), MemoryBackend.layer())))
+  }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith(shop, { port: 0 }), Store.layer(MemoryBackend.layer()))))
 })

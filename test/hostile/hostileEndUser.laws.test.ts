@@ -47,7 +47,7 @@ const start = Effect.gen(function* () {
   yield* locally(Effect.all([fill(world.known), fill(world.hidden), notes.setMany(ofBob), emails.set(canary, "taken")]))
   yield* locally(notes.totals.ofUser.get("bob"))
   // Even this option must not open the raw store to end users.
-  const server = StoreServer.layerWith(served, { port: 0, login, rawStore: true })
+  const server = Layer.provide(StoreServer.layerWith(served, { port: 0, login, rawStore: true }), Store.layer())
   const { address } = Context.get(yield* Effect.provideContext(Layer.build(server), backend), SocketServer)
   const cursors = yield* locally(
     Effect.forEach([1, 2, 100], (limit) => Effect.map(notes.page({ prefix: ["bob"], limit }), ({ next }) => next))

@@ -102,7 +102,9 @@ const start = Effect.fnUntraced(function* (address: string) {
   const { admin: token, ...users } = tokens
   const store = yield* Layer.build(Backends.layer(address))
   const server = yield* Effect.provideContext(
-    Layer.build(StoreServer.layerWith(world.served, { port: 0, token, users, rawStore: true })),
+    Layer.build(
+      Layer.provide(StoreServer.layerWith(world.served, { port: 0, token, users, rawStore: true }), Store.layer())
+    ),
     store
   )
   const { address: listening } = Context.get(server, SocketServer)

@@ -79,7 +79,7 @@ export const problems = Effect.map(statusOf(administrator, [], [], awaitWorkers)
 
 const serve = (open: Opener) =>
   Effect.map(
-    start(Layer.provide(StoreServer.layerWith({ invoices }, { port: 0, rawStore: true }), open)),
+    start(Layer.provide(StoreServer.layerWith({ invoices }, { port: 0, rawStore: true }), Store.layer(open))),
     ({ context }) => (Context.get(context, SocketServer).address as { readonly port: number }).port
   )
 

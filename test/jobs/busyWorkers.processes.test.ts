@@ -45,7 +45,7 @@ it.live(`on a file: ${title}`, () => Effect.scoped(Effect.flatMap(fileAddress, (
 it.live(`in a client of a server: ${title}`, () =>
   Effect.gen(function* () {
     const file = yield* fileAddress
-    const served = Layer.provide(StoreServer.layerWith(collections, { port: 0 }), Backends.layer(file))
+    const served = Layer.provide(StoreServer.layerWith(collections, { port: 0 }), Store.layer(Backends.layer(file)))
     const { address } = Context.get(yield* Layer.build(served), SocketServer)
     yield* scenario(file, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)
   }).pipe(Effect.scoped)

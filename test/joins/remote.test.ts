@@ -41,7 +41,7 @@ const connected = Layer.unwrap(
   )
 ).pipe(
   Layer.provide(StoreServer.layerWith(offered, { port: 0 })),
-  Layer.provide(MemoryBackend.layer()),
+  Layer.provide(Store.layer(MemoryBackend.layer())),
   Layer.merge(Store.layerMemory)
 )
 

@@ -23,7 +23,8 @@ const options = { ...patient, port: 0, token: Redacted.make("administrator"), us
 
 const servers = {
   layer: () => StoreServer.layer(options),
-  layerWith: () => StoreServer.layerWith({ visits }, { ...options, rawStore: true, audit: true })
+  layerWith: () =>
+    Layer.provide(StoreServer.layerWith({ visits }, { ...options, rawStore: true, audit: true }), Store.layer())
 }
 
 for (const [name, server] of Object.entries(servers)) {

@@ -128,7 +128,7 @@ export class Stage {
       const network = new Network(world, { delay: 0, loss: 0 })
       const server = Layer.provide(
         StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")), rawStore: true }),
-        this.faulty
+        Store.layer(this.faulty)
       )
       const servers = yield* Effect.forEach(hosts, (host) =>
         Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost(host)))

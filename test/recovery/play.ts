@@ -1,6 +1,6 @@
 /** Plays one history in simulated time. It sees only what callers and the store see. */
 import { Array, Effect, Fiber, Latch, Layer, Redacted, References, Schedule } from "effect"
-import { Backend } from "@weft/domain"
+import { Backend, Store as WeftStore } from "@weft/domain"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -94,7 +94,11 @@ const serve = Effect.fnUntraced(function* (world: World, record: {}, store: Stor
   const network = new Network(world, { delay: 0, loss: 0 })
   const server = StoreServer.layerWith(record, { token: Redacted.make(tokenOf("client")) })
   const listen = () => network.listen(world.addHost("server"))
-  yield* Effect.provideService(open(Layer.provide(server, Layer.succeed(Backend, store))), OpenPort, listen)
+  yield* Effect.provideService(
+    open(Layer.provide(server, WeftStore.layer(Layer.succeed(Backend, store)))),
+    OpenPort,
+    listen
+  )
   const connection = layerConnection(network, world.addHost("client"), ["server"], () => {})
   return yield* open(Layer.provide(Collections.layerRemote(record), connection))
 })

@@ -28,6 +28,7 @@ export { inBackground } from "./backend/time/timers.ts"
 export type { ExternalCommit } from "./sql/ExternalCommit.ts"
 export { beginSavepoint, endSavepoint, transactExternally } from "./sql/transactExternally.ts"
 export type { Attempt } from "./transaction/kernel/Attempt.ts"
+export type { Participant } from "./transaction/kernel/Participant.ts"
 export { NamespaceMismatch } from "./transaction/run/NamespaceMismatch.ts"
 export {
   hasExpired,

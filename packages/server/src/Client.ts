@@ -27,14 +27,13 @@ export interface Options
  * ```ts run
  * import { Effect, Layer } from "effect"
  * import { SocketServer } from "effect/socket"
- * import { DCounter } from "@weft/domain"
- * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { DCounter, Store } from "@weft/domain"
  * import { Client, Collections } from "@weft/server"
  * import * as StoreServer from "@weft/server/StoreServer"
  *
  * const shop = { visits: DCounter.make("visits") }
  * const { visits } = Collections.remote(shop)
- * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(Store.layerMemory))
  *
  * const program = Effect.gen(function* () {
  *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }

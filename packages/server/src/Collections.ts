@@ -42,14 +42,13 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
  * ```ts run
  * import { Effect, Layer, Schema } from "effect"
  * import { SocketServer } from "effect/socket"
- * import { DMap } from "@weft/domain"
- * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { DMap, Store } from "@weft/domain"
  * import { Client, Collections } from "@weft/server"
  * import * as StoreServer from "@weft/server/StoreServer"
  *
  * // The server and its clients share this record.
  * const shop = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
- * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(Store.layerMemory))
  *
  * const { stock } = Collections.remote(shop)
  * const restock = Effect.andThen(stock.set("tea", 3), stock.entries())

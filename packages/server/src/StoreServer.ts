@@ -15,7 +15,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as Layer from "effect/Layer"
-import * as RcMap from "effect/RcMap"
 import * as Schedule from "effect/Schedule"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
@@ -28,13 +27,12 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { layerCatalogHandlers } from "./admin/catalog.ts"
 import { layerMemberHandlers } from "./admin/members.ts"
 import type { Identity } from "./auth/Authenticator.ts"
-import { currentCaller } from "./auth/Caller.ts"
 import { followDisconnects } from "./auth/disconnects.ts"
 import { layerRawStoreGuard, RawStoreGuard } from "./auth/rawStore.ts"
 import { refusals, RefusalsStore } from "./auth/refusals.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { superviseUsers } from "./auth/superviseUsers.ts"
-import { audited, openAudit, withAuditLog } from "./auth/withAuditLog.ts"
+import { auditTransactions, IsAudited, openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRefusals } from "./auth/withRefusals.ts"
 import { withRights } from "./auth/withRights.ts"
@@ -51,10 +49,9 @@ import type { MemoryLimits } from "./serve/limits/Memory.ts"
 import { withLimits } from "./serve/limits/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/limits/Workload.ts"
 import { listen, type ListenOptions, type LoginOptions } from "./serve/net/listen.ts"
-import { makeMount, onUpgrades, routeOf } from "./serve/net/mount.ts"
+import { makeMount, onUpgrades, refusalOfStores, routeOf } from "./serve/net/mount.ts"
 import { serveGroup } from "./serve/net/serveGroup.ts"
 import type { WebSocketOptions } from "./serve/net/webSockets.ts"
-import { layerForwarding } from "./serve/store/layerForwarding.ts"
 import { ConnectionStore, layerStoreHandlers } from "./serve/store/storeHandlers.ts"
 import { watchStore } from "./serve/store/storeWatch.ts"
 import { withJoinedCommits } from "./serve/store/withJoinedCommits.ts"
@@ -85,7 +82,8 @@ export interface Options extends ListenOptions, WorkLimits {
 
 /** The RPCs that every server has: those of the raw store, of the members of a Raft cluster, and of the catalog. */
 const raw = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
-const layerRawHandlers = Layer.mergeAll(layerStoreHandlers, layerMemberHandlers, layerCatalogHandlers)
+const layerRawHandlers = () =>
+  Layer.fresh(Layer.mergeAll(layerStoreHandlers, layerMemberHandlers, layerCatalogHandlers))
 
 /**
  * Runs the server until the scope ends. Fails with `Denied` if the options would open the store to a network, and with
@@ -95,11 +93,21 @@ const layerRawHandlers = Layer.mergeAll(layerStoreHandlers, layerMemberHandlers,
  */
 export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketServer, StoreError, Backend> =>
   RpcServer.layer(raw, { disableTracing: options.traces !== true }).pipe(
-    Layer.provide(layerRawHandlers),
-    Layer.provide(RpcServer.layerProtocolSocketServer),
+    Layer.provide(layerRawHandlers()),
+    Layer.provide(Layer.fresh(RpcServer.layerProtocolSocketServer)),
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept({ ...options, rawStore: true }))),
-    Layer.provide(layerForwarding())
+    Layer.provide(layerServing(options)),
+    Layer.provide(Store.layer())
+  )
+
+/**
+ * What all parts of a server need. `Backend` is that of `Store`, which follows a move of the store. Clients can't do that
+ * themselves, because users may not read where it has gone.
+ */
+const layerServing = ({ audit }: Options) =>
+  Layer.effectContext(
+    Effect.map(Store, ({ engine }) => Context.add(Context.make(Backend, engine.backend), IsAudited, audit === true))
   )
 
 /** Options of a server that offers collections. */
@@ -115,7 +123,8 @@ export interface OptionsWithCollections<R = never> extends Options, MemoryLimits
 
 /**
  * Offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`. The one port takes
- * TCP and WebSockets, with the same tokens, certificates and limits. `Store` is that of `Backend`.
+ * TCP and WebSockets, with the same tokens, certificates and limits. The calls run on the `Store` that this Layer is
+ * given. So functions can use the workflows and all other services that you have built on that `Store`.
  *
  * The server offers nothing else: `RemoteStore` and the commands of `weft` fail with `Denied`, unless they have an
  * administrator's token, or you set `rawStore`.
@@ -127,14 +136,13 @@ export interface OptionsWithCollections<R = never> extends Options, MemoryLimits
  * ```ts run
  * import { Effect, Layer } from "effect"
  * import { SocketServer } from "effect/socket"
- * import { DCounter } from "@weft/domain"
- * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { DCounter, Store } from "@weft/domain"
  * import { Client, Collections } from "@weft/server"
  * import * as StoreServer from "@weft/server/StoreServer"
  *
  * const shop = { visits: DCounter.make("visits") }
  * // Port 0 picks a free port. A service has a fixed one, and a durable store.
- * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(Store.layerMemory))
  *
  * const program = Effect.gen(function* () {
  *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }
@@ -148,13 +156,8 @@ export interface OptionsWithCollections<R = never> extends Options, MemoryLimits
 export const layerWith = <const C extends Readonly<Record<string, unknown>>, R = never>(
   collections: C & Check<C>,
   options: OptionsWithCollections<R> = {}
-): Layer.Layer<SocketServer.SocketServer, StoreError, Backend | Exclude<Services<C> | R, Store>> =>
-  Layer.effect(
-    SocketServer.SocketServer,
-    Effect.flatMap(Effect.flatMap(Backend, openStore), (store) =>
-      Effect.provideService(serveRecord<C>(collections, options), Store, store)
-    )
-  ).pipe(Layer.provide(layerForwarding()))
+): Layer.Layer<SocketServer.SocketServer, StoreError, Store | Services<C> | R> =>
+  Layer.provide(Layer.effect(SocketServer.SocketServer, serveRecord<C>(collections, options)), layerServing(options))
 
 /** Options of a server within an HTTP server of your own, which has the port and the certificates. */
 export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>, "admin" | "host" | "port" | "tls"> {
@@ -163,8 +166,12 @@ export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>,
 }
 
 /**
- * Offers a record as `layerWith` does, but at a route of Effect's `HttpRouter`, on the application's own `Store`. The
- * router must run on `NodeHttpServer`. Clients connect by `ws://` or `wss://`, with the path.
+ * Offers a record as `layerWith` does, but at a route of Effect's `HttpRouter`. The router must run on
+ * `NodeHttpServer`. Clients connect by `ws://` or `wss://`, with the path.
+ *
+ * The calls get the services of this Layer, not those of the request. If the request carries another `Store`, for
+ * example from a middleware, its client fails with `Denied`. So if the route has a store of its own beside a default
+ * one, give that Layer both to `Layer.provide` and to `HttpRouter.provideRequest`.
  *
  * - Errors: `Denied` if there is neither a `login`, nor a token, nor `allowAnyone`.
  * - Cost: as `layerWith`, without the port.
@@ -174,12 +181,17 @@ export const layerRoute = <const C extends Readonly<Record<string, unknown>>, R 
   options: MountOptions<R>
 ): Layer.Layer<never, StoreError, HttpRouter.HttpRouter | Store | Services<C> | R> =>
   Layer.unwrap(
-    Effect.map(mount<C>(collections, options), (accept) => HttpRouter.add("GET", options.path, routeOf(accept)))
+    Effect.gen(function* () {
+      const accept = yield* mount<C>(collections, options)
+      const stores = new Set([Store, ...planOf(collections).served.flatMap(([, { store }]) => store ?? [])])
+      const refusal = refusalOfStores([...stores], yield* Effect.context<never>(), options.path)
+      return HttpRouter.add("GET", options.path, routeOf(accept, refusal))
+    })
   )
 
 /**
- * Offers a record as `layerWith` does, but at a path of an HTTP server of Node, on the application's own `Store`. That
- * is the result of `listen` in Express, and of `serve` in Hono. Their middleware does not see these connections.
+ * Offers a record as `layerWith` does, but at a path of an HTTP server of Node. That is the result of `listen` in
+ * Express, and of `serve` in Hono. Their middleware does not see these connections.
  *
  * - Errors: as `layerRoute`.
  * - Cost: as `layerRoute`.
@@ -203,7 +215,7 @@ const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unk
   // A mounted server does not know the address that it listens on. So it gets a placeholder as its `host`. That is no
   // loopback address, so the checks of tokens treat the server as open to a network, and their messages show this text.
   const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
-  yield* Effect.provideService(serveRecord<C>(collections, mounted), Backend, (yield* Store).engine.backend)
+  yield* Effect.provideContext(serveRecord<C>(collections, mounted), yield* Layer.build(layerServing(options)))
   return yield* accepting
 })
 
@@ -222,40 +234,16 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
   }
   const [backend, clock] = [yield* Backend, yield* Clock.Clock]
   const { version } = StoreCheck.of(backend)
-  const storeOf = yield* transactionStoresOf(options)
   const typed = layerTypedHandlers<C>(collections, options)
-  const handlers = yield* Layer.build(
-    Layer.provide(Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed), Layer.effect(Store, storeOf(undefined)))
-  )
+  const handlers = yield* Layer.build(Layer.mergeAll(layerRawHandlers(), layerRawStoreGuard, typed))
   const server = yield* accept(options, options)
-  const storeOfCaller = Effect.flatMap(currentCaller, ({ user }) => storeOf(user))
   yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
     // The cast is right, because these are the handlers of the two merged groups.
     handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,
-    wrapProtocol: (protocol) => withVersionNotices(protocol, version, () => storeMillis(backend.capabilities, clock)),
-    around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, storeOfCaller))
+    wrapProtocol: (protocol) => withVersionNotices(protocol, version, () => storeMillis(backend.capabilities, clock))
   })
   return server
-})
-
-const openStore = (backend: Backend["Service"]) =>
-  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend))), Context.get(Store))
-
-/** How long the `Store` of a user stays open after its last connection. Calls that can't be interrupted end meanwhile. */
-const idleStoreMillis = 30_000
-
-/** Returns the `Store` on which the server runs the calls of each client. For the audit log, each user has its own. */
-const transactionStoresOf = Effect.fnUntraced(function* ({ audit }: Options) {
-  const [backend, shared] = [yield* Backend, yield* Store]
-  if (audit !== true) return (_: Identity) => Effect.succeed(shared)
-  const schemaNumber = yield* openAudit
-  const joined = yield* withJoinedCommits(backend)
-  const stores = yield* RcMap.make({
-    idleTimeToLive: idleStoreMillis,
-    lookup: (identity: Identity) => openStore(withAuditLog(joined, identity, schemaNumber))
-  })
-  return (identity: Identity) => RcMap.get(stores, identity)
 })
 
 /** Listens, and gives each client the store as it may use it. */
@@ -269,13 +257,13 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
   const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
   const storeOf = yield* storesOf(options)
   const workload = new Workload(options)
-  const own = yield* openStore(yield* Backend)
+  const own = yield* Store
   const contextOf = (identity: Identity) =>
     Context.make(
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
     ).pipe(Context.add(LostStore, lost), Context.add(RefusalsStore, own))
-  const watchSocket = options.login && (yield* Effect.provideService(followDisconnects, Store, own))
+  const watchSocket = options.login && (yield* followDisconnects)
   return yield* listen({ ...options, port, watchSocket, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(lost() !== undefined && { hasLostStore: true }),
@@ -288,17 +276,16 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   const backend = yield* Backend
   const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
-  // The server's own `Store`. With it, the server cleans up after users whose sessions have ended. That changes their
-  // collections, so with `audit`, these commits must be recorded, too.
-  const own = audit === true ? yield* audited : backend
-  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
+  const store = yield* Store
+  // The removal of old records needs no record.
+  const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, IsAudited, false) : undefined
+  if (schemaNumber !== undefined) auditTransactions(store, schemaNumber)
   // The server does the cleanup for users. An end user's `Store` closes when that user has left, and so can't do it.
-  if ((admin ?? users ?? login) !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
+  if ((admin ?? users ?? login) !== undefined) yield* superviseUsers
   // Processes write reports, which are rolled up into a history. The processes of users may not read that history, so
   // the server does the roll-up for them.
   if (users !== undefined)
     yield* Effect.forkScoped(Effect.schedule(Effect.ignore(rollUpReports(store.engine)), Schedule.spaced("1 minute")))
-  const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()
   return (identity: Identity) => {
     const recorded = schemaNumber === undefined ? served : withAuditLog(served, identity, schemaNumber)

@@ -36,7 +36,7 @@ export interface ServerOptions extends ListenOptions {
  * - Cost: one port.
  */
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
-  RpcServer.layerProtocolSocketServer.pipe(
+  Layer.fresh(RpcServer.layerProtocolSocketServer).pipe(
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer, Effect.andThen(checkSafety(options), listen(options, Context.empty))))
   )

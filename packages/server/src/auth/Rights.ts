@@ -17,9 +17,9 @@ export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserve
 export const Commit = Schema.Struct({
   /** `undefined`: an administrator, or the server itself. */
   user: Schema.optionalKey(Schema.String),
-  /** The client id and the number of the transaction, as in `Store.changes`. */
-  client: Schema.String,
-  sequence: Schema.Int,
+  /** The client id and the number of the transaction, as in `Store.changes`. Only for a commit to the raw store. */
+  client: Schema.optionalKey(Schema.String),
+  sequence: Schema.optionalKey(Schema.Int),
   /** When the server got the commit, by its own clock, in milliseconds since 1970. */
   atMillis: Schema.Finite,
   /** Names of all collections whose data or Schemas it has written. `*`: it has deleted a range of keys of several. */

@@ -1,15 +1,18 @@
 /**
  * Writes the audit log of a server: who has changed which collections. The server adds a record to each commit that
- * changes a collection, so the change and its record take effect together.
+ * changes a collection, so the change and its record take effect together. The commits of raw clients get it from a
+ * wrapper of the backend. Typed calls are transactions of the server's `Store`, and get it from a participant.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
-import { Backend } from "@weft/domain/Backend"
-import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import type { Backend } from "@weft/domain/Backend"
+import type { CommitId, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { placeholderOf } from "@weft/domain/core/commits/JournalEntry"
+import { maxAppendIndex } from "@weft/domain/core/commits/Limits"
+import { fixTakenItems } from "@weft/domain/core/commits/TakenItems"
 import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
@@ -17,9 +20,10 @@ import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
-import { Description, storeMillis } from "@weft/domain/internal"
-import { Store } from "@weft/domain/Store"
+import { type Attempt, Description, type Participant, storeMillis } from "@weft/domain/internal"
+import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { Caller } from "./Caller.ts"
 import { audit, type Commit } from "./Rights.ts"
 import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
@@ -32,6 +36,57 @@ export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> =
   return yield* base.operation("audit", (tx) => base.values.registerSchema(tx))
 })
 
+/** Returns the encoded record of a commit, or `undefined` if the commit changes no collection. */
+const recordOf = (
+  writes: ReadonlyArray<Write>,
+  { atMillis, id, user }: { atMillis: number; id?: CommitId; user: string | undefined },
+  schemaNumber: number
+) => {
+  const collections = namesOf(writes)
+  if (collections.length === 0) return undefined
+  const cleanupOf = cleanedUp(writes).filter((owner) => owner !== user)
+  const commit: typeof Commit.Type = {
+    ...id,
+    ...(user !== undefined && { user }),
+    atMillis,
+    collections,
+    ...(cleanupOf.length > 0 && { cleanupOf })
+  }
+  return withExpiry(base.codec!.encode(commit, schemaNumber, base.items), atMillis + base.timeToLiveMillis)
+}
+
+/** Whether a fiber works for a server with an audit log. The application's own fibers share its `Store`, and don't. */
+export const IsAudited = Context.Reference<boolean>("@weft/server/IsAudited", { defaultValue: () => false })
+
+/**
+ * Makes the transactions of `Store` append their records: those of fibers with `IsAudited`, in the name of their
+ * `Caller`, and those that clean up after a user, whichever fiber runs them.
+ */
+export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number): void => {
+  const names = Context.get(IsAudited)
+  const participantOf = (context: Context.Context<never>): Participant => {
+    let recorded: Attempt | undefined
+    return {
+      beforeCommit: (attempt, isWriting) => {
+        if (!isWriting || attempt === recorded) return
+        recorded = attempt
+        const { journal } = attempt
+        const writes = journal.writes()
+        if (!names(context) && cleanedUp(writes).length === 0) return
+        const user = names(context) ? Context.getOrUndefined(context, Caller)?.user : undefined
+        const atMillis = storeMillis(engine.backend.capabilities, attempt.transaction.clock())
+        const value = recordOf(writes, { atMillis, user }, schemaNumber)
+        if (value === undefined) return
+        // The record must not keep an interrupted take from being requeued.
+        fixTakenItems(attempt)
+        const key = { prefix: base.items, index: Math.min(journal.lastAppendIndex + 1, maxAppendIndex), suffix: "" }
+        journal.append(placeholderOf(key, key.index), key, value)
+      }
+    }
+  }
+  engine.audit = { names, participantOf }
+}
+
 /**
  * Wraps a backend so that its commits also append their records to the audit log. `user` is `undefined` for an
  * administrator.
@@ -41,23 +96,12 @@ export const withAuditLog = (
   user: string | undefined,
   schemaNumber: number
 ): ServedStore => {
-  const recorded = (request: CommitRequest, nowMillis: number): CommitRequest => {
-    const collections = namesOf(request.writes)
+  const recorded = (request: CommitRequest, atMillis: number): CommitRequest => {
+    const { id, writes } = request
     // A request without an id gets no record. If it has writes, the store refuses it anyway.
-    if (request.id === undefined || collections.length === 0) return request
-    const cleanupOf = cleanedUp(request.writes).filter((owner) => owner !== user)
-    const commit: typeof Commit.Type = {
-      ...request.id,
-      ...(user !== undefined && { user }),
-      atMillis: nowMillis,
-      collections,
-      ...(cleanupOf.length > 0 && { cleanupOf })
-    }
-    const value = withExpiry(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
-    return {
-      ...request,
-      writes: [...request.writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }]
-    }
+    const value = id && recordOf(writes, { atMillis, id, user }, schemaNumber)
+    if (value === undefined) return request
+    return { ...request, writes: [...writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }] }
   }
   return {
     capabilities: backend.capabilities,
@@ -121,12 +165,3 @@ const nameOf = (start: Key, end: Key = successor(start)): string | undefined => 
     return "*"
   }
 }
-
-/**
- * Returns the backend of the context, wrapped by `withAuditLog`. It is for administrators who act inside the server.
- */
-export const audited: Effect.Effect<Backend["Service"], StoreError, Backend | Scope.Scope> = Effect.gen(function* () {
-  const backend = yield* Backend
-  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
-  return withAuditLog(backend, undefined, yield* Effect.provideService(openAudit, Store, store))
-})

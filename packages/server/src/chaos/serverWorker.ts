@@ -4,10 +4,11 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { Serve } from "@weft/backends/testing/RaftChaos"
+import { Store } from "@weft/domain/Store"
 import * as StoreServer from "../StoreServer.ts"
 import { offered } from "./workload.ts"
 
-const server = StoreServer.layerWith(offered, { port: 0, rawStore: true })
+const server = Layer.provide(StoreServer.layerWith(offered, { port: 0, rawStore: true }), Store.layer())
 
 export const serve: Serve = Effect.map(Layer.build(server), (context) => {
   const { address } = Context.get(context, SocketServer)

@@ -33,7 +33,7 @@ import { run, version } from "../support/served.ts"
 const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections<Store> = {}) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
   const port = portOf(
-    yield* Layer.build(Layer.provide(StoreServer.layerWith(app, { port: 0, login, ...options }), backend))
+    yield* Layer.build(Layer.provide(StoreServer.layerWith(app, { port: 0, login, ...options }), Store.layer(backend)))
   )
   return { port, locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })

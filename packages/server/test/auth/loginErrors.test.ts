@@ -61,7 +61,9 @@ it("the error of a function or a query tells an end user its reason, and only th
       const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
       const token = Redacted.make("administrator")
       const login = Login.make({ authenticate: () => Effect.undefined, rights: { nobody: { functions: ["*"] } } })
-      const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(app, { port: 0, login, token }), backend))
+      const server = yield* Layer.build(
+        Layer.provide(StoreServer.layerWith(app, { port: 0, login, token }), Store.layer(backend))
+      )
       const url = `ws://127.0.0.1:${portOf(server)}`
       const asVisitor = Effect.provideContext(yield* Layer.build(Client.layer(app, url)))
       const refusal = (call: Effect.Effect<unknown, unknown, Collections.Remote>) =>

@@ -199,7 +199,10 @@ it("a typed call that is denied is counted", () =>
     Effect.gen(function* () {
       const collections = { wages: mapOf("wages") }
       const layer = StoreServer.layerWith(collections, { port: 0, token: admin, users: { shop } })
-      const { address } = Context.get(yield* Layer.build(Layer.provide(layer, MemoryBackend.layer())), SocketServer)
+      const { address } = Context.get(
+        yield* Layer.build(Layer.provide(layer, Store.layer(MemoryBackend.layer()))),
+        SocketServer
+      )
       const client = Client.layer(collections, `weft://127.0.0.1:${"port" in address ? address.port : 0}`, {
         token: shop
       })

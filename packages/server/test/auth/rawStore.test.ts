@@ -48,7 +48,9 @@ const remote = Collections.remote(offered)
 
 const serve = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections = {}) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
-  const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(offered, { port: 0, ...options }), backend))
+  const server = yield* Layer.build(
+    Layer.provide(StoreServer.layerWith(offered, { port: 0, ...options }), Store.layer(backend))
+  )
   const { address } = Context.get(server, SocketServer)
   const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   yield* local(

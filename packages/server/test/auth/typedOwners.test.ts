@@ -56,7 +56,7 @@ const served = Effect.fnUntraced(function* (backend: Backend["Service"] = Memory
   const { admin: token, ...users } = tokens
   const server = StoreServer.layerWith(collections, { port: 0, token, users, rawStore: true })
   const { address } = Context.get(
-    yield* Layer.build(Layer.provide(server, Layer.succeed(Backend, backend))),
+    yield* Layer.build(Layer.provide(server, Store.layer(Layer.succeed(Backend, backend)))),
     SocketServer
   )
   const as = (who: keyof typeof tokens) => ({

@@ -74,7 +74,9 @@ const textOf = (result: AsyncResult.AsyncResult<unknown, unknown>): string => {
 
 const start = Effect.gen(function* () {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
-  const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(served, { port: 0, login }), backend))
+  const server = yield* Layer.build(
+    Layer.provide(StoreServer.layerWith(served, { port: 0, login }), Store.layer(backend))
+  )
   const { address } = Context.get(server, SocketServer.SocketServer)
   const link = yield* proxy(() => ("port" in address ? address.port : 0))
   const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))

@@ -5,6 +5,7 @@ import { Effect, Layer } from "effect"
 import { TestClock } from "effect/testing"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
+import { Store } from "@weft/domain/Store"
 import { WebSocketLink } from "../../src/client/transport/webSocketTransport.ts"
 import { introduceOver } from "../../src/protocol/connection/introduction.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -12,7 +13,7 @@ import { proxy } from "../support/connection.ts"
 import { app, login, portOf, remote, visit } from "../support/endUsers.ts"
 
 const start = Effect.map(
-  Layer.build(Layer.provide(StoreServer.layerWith(app, { port: 0, login }), MemoryBackend.layer())),
+  Layer.build(Layer.provide(StoreServer.layerWith(app, { port: 0, login }), Store.layer(MemoryBackend.layer()))),
   portOf
 )
 const { withLive } = TestClock

@@ -2,7 +2,7 @@
 import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, References, Schema, Scope } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
-import { DJobs, DQueue } from "@weft/domain"
+import { DJobs, DQueue, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -19,7 +19,10 @@ type Release = typeof before
 type Handler = (attempt: number) => Effect.Effect<void>
 
 const serve = Effect.gen(function* () {
-  const served = Layer.provide(StoreServer.layerWith(after, { port: 0, ...patient }), MemoryBackend.layer())
+  const served = Layer.provide(
+    StoreServer.layerWith(after, { port: 0, ...patient }),
+    Store.layer(MemoryBackend.layer())
+  )
   const { address } = Context.get(yield* Layer.build(served), SocketServer)
   return (release: Release) =>
     Layer.build(Layer.fresh(Client.layer(release, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)))

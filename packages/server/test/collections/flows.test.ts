@@ -27,7 +27,10 @@ it("a client adds and runs a flow, but not with children that it may not write",
   run(
     Effect.gen(function* () {
       const served = StoreServer.layerWith(collections, { port: 0, token, users: { ada } })
-      const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+      const { address } = Context.get(
+        yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
+        SocketServer
+      )
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const grant = Rights.rights.set("ada", { read: ["parts"], write: ["sums"] })
       yield* Effect.provide(grant, Store.layer(RemoteStore.layer({ url, token })))

@@ -75,7 +75,7 @@ it("a user who may only read can count and find by an index, but not remove by i
     const backend = Layer.succeed(Backend, MemoryBackend.make())
     const ada = Redacted.make("ada's token")
     const options = { port: 0, token: Redacted.make("administrator"), users: { ada }, ...patient }
-    const served = yield* Layer.build(Layer.provide(StoreServer.layerWith(collections, options), backend))
+    const served = yield* Layer.build(Layer.provide(StoreServer.layerWith(collections, options), Store.layer(backend)))
     const { address } = Context.get(served, SocketServer)
     const direct = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
     const asAda = Effect.provideContext(

@@ -28,7 +28,10 @@ const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
 /** Serves the queues. Returns a client of a user who may write `jobs`, and only read `plain`, and one with all rights. */
 const serve = Effect.gen(function* () {
   const served = StoreServer.layerWith(collections, { port: 0, token, users: { ada } })
-  const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+  const { address } = Context.get(
+    yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
+    SocketServer
+  )
   const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
   const grant = Rights.rights.set("ada", { read: ["plain"], write: ["jobs"] })
   yield* Effect.provide(grant, Store.layer(RemoteStore.layer({ url, token })))

@@ -9,7 +9,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as Stream from "effect/Stream"
 import * as Tracer from "effect/Tracer"
 import { expect, it } from "vitest"
-import { DJobs, DQueue, Sessions } from "@weft/domain"
+import { DJobs, DQueue, Sessions, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -30,7 +30,10 @@ it("the failures of a client's handlers say why, and a client sees events and li
   run(
     Effect.gen(function* () {
       const served = StoreServer.layerWith(collections, { port: 0 })
-      const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+      const { address } = Context.get(
+        yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
+        SocketServer
+      )
       const spans: Array<Tracer.NativeSpan> = []
       const tracer = Tracer.make({ span: (options) => spans[spans.push(new Tracer.NativeSpan(options)) - 1]! })
       yield* Effect.gen(function* () {
@@ -71,7 +74,10 @@ it.each(["process", "worker"] as const)(
           onDead: (_, { attempts, failure }) => deaths.offer(`${failure} ${attempts}`)
         })
         const served = StoreServer.layerWith({ deaths, tasks }, { port: 0 })
-        const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+        const { address } = Context.get(
+          yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
+          SocketServer
+        )
         const remote = Collections.remote({ deaths, tasks })
         const handler = (_: unknown, { name }: { readonly name: string | undefined }) => Effect.fail(name)
         yield* Effect.gen(function* () {

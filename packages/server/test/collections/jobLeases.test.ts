@@ -6,7 +6,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { DJobs } from "@weft/domain"
+import { DJobs, Store } from "@weft/domain"
 import { Grace, OutageLog } from "@weft/domain/internal/client"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Sim } from "@weft/domain/testing/Sim"
@@ -23,7 +23,10 @@ it("a client's `process` fails if the result of its handler is refused, unless t
   run(
     Effect.gen(function* () {
       const served = StoreServer.layerWith(collections, { port: 0 })
-      const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+      const { address } = Context.get(
+        yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
+        SocketServer
+      )
       yield* Effect.gen(function* () {
         yield* refunds.addMany([3, 5].map((value) => ({ value, maxAttempts: 1 })))
         const error = yield* Effect.flip(refunds.process((cents) => Effect.succeed(cents / 2)))

@@ -29,7 +29,9 @@ const dies = <R>(self: Effect.Effect<unknown, unknown, R>) =>
   )
 
 const asClient = Effect.fnUntraced(function* <A, E>(self: Effect.Effect<A, E, any>) {
-  const served = yield* Layer.build(Layer.provide(StoreServer.layerWith(local, { port: 0 }), MemoryBackend.layer()))
+  const served = yield* Layer.build(
+    Layer.provide(StoreServer.layerWith(local, { port: 0 }), Store.layer(MemoryBackend.layer()))
+  )
   const { address } = Context.get(served, SocketServer)
   return yield* Effect.provide(self, Client.layer(local, `weft://127.0.0.1:${"port" in address ? address.port : 0}`))
 })

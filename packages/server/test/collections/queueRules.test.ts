@@ -1,7 +1,7 @@
 /** Each rule of a job queue holds for each way to run a job, beside the store and in a client. In simulated time. */
 import { Array, Effect, Exit, Layer, Logger, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DJobs } from "@weft/domain"
+import { Backend, DJobs, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -100,7 +100,7 @@ const connect = Effect.fnUntraced(function* (sim: Sim, store: Backend["Service"]
   const world = new World(sim, new Prng(1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
   const server = StoreServer.layerWith({ jobs }, { token: Redacted.make(tokenOf("client")) })
-  yield* Layer.build(Layer.provide(server, Layer.succeed(Backend, store))).pipe(
+  yield* Layer.build(Layer.provide(server, Store.layer(Layer.succeed(Backend, store)))).pipe(
     Effect.provideService(OpenPort, () => network.listen(world.addHost("server")))
   )
   const connection = layerConnection(network, world.addHost("client"), ["server"], () => {})

@@ -24,7 +24,7 @@ it("a transaction removes at most deleteRangeKeys items", () =>
 it("a client removes a larger range in steps", () =>
   run(
     Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(collections, { port: 0 }), backend())
+      const served = Layer.provide(StoreServer.layerWith(collections, { port: 0 }), Store.layer(backend()))
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
       const { ids } = Collections.remote(collections)
       yield* Effect.gen(function* () {

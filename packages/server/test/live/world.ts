@@ -64,7 +64,10 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
   const clock = clockWith(yield* Clock.Clock, holdEnds)
   const ports = yield* Effect.forEach([0, 1] as const, (index) => {
     const backend = Layer.succeed(Backend, viewOf?.(stores[index], index) ?? stores[index])
-    const server = Layer.provide(StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options }), backend)
+    const server = Layer.provide(
+      StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options }),
+      Store.layer(backend)
+    )
     return Effect.map(Effect.provideService(Layer.build(Layer.fresh(server)), Clock.Clock, clock), (context) => {
       const { address } = Context.get(context, SocketServer)
       return "port" in address ? address.port : 0

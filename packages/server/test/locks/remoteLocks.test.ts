@@ -50,7 +50,9 @@ const served = <A, E>(
   run(
     Effect.gen(function* () {
       const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
-      const server = Layer.build(Layer.provide(StoreServer.layerWith(locks, { port: 0, ...options }), backend))
+      const server = Layer.build(
+        Layer.provide(StoreServer.layerWith(locks, { port: 0, ...options }), Store.layer(backend))
+      )
       const { address } = Context.get(yield* Effect.provideService(server, Sessions.Lease, lease), SocketServer)
       const store = yield* Layer.build(Layer.provideMerge(Store.layer(backend), backend))
       return yield* Effect.provideContext(test("port" in address ? address.port : 0), store)

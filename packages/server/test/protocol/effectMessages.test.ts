@@ -2,6 +2,7 @@
 import { Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Store } from "@weft/domain/Store"
 import { Client, Collections, ServerFunction } from "../../src/index.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { portOf } from "../support/endUsers.ts"
@@ -21,7 +22,7 @@ it("a client tells an unknown call from a write whose result it can't read", () 
   run(
     Effect.gen(function* () {
       const server = yield* Layer.build(
-        Layer.provide(StoreServer.layerWith(served, { port: 0 }), MemoryBackend.layer())
+        Layer.provide(StoreServer.layerWith(served, { port: 0 }), Store.layer(MemoryBackend.layer()))
       )
       const calls = Effect.all([Effect.flip(missing({})), Effect.flip(changed({}))])
       const errors = yield* Effect.provide(calls, Client.layer(known, `ws://127.0.0.1:${portOf(server)}`))

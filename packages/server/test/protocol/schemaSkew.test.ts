@@ -37,7 +37,7 @@ it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
   const [theirs, ours] = [recordOf(ofServer), recordOf(ofClient)]
   return run(
     Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), MemoryBackend.layer())
+      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const set = Effect.provide(Collections.remote(ours).notes.set("k", value), Client.layer(ours, url))
@@ -90,7 +90,7 @@ it("a client that lacks a field can't lose it by an update, and updates values w
   ]
   return run(
     Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), MemoryBackend.layer())
+      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
@@ -132,7 +132,7 @@ it("a client that lacks a field can't lose it, wherever the field is", () => {
   const [theirs, ours] = [recordOf(Struct({ value: Int, note: optionalKey(String) })), recordOf(Struct({ value: Int }))]
   return run(
     Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), MemoryBackend.layer())
+      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
@@ -172,7 +172,7 @@ type Addresses = ReturnType<typeof withAddress>
 /** Serves a record, and returns a function that runs effects in a client with `ours`. */
 const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses) {
   const backend = Layer.succeed(Backend, MemoryBackend.make())
-  const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), backend)
+  const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(backend))
   const { address } = Context.get(yield* Layer.build(served), SocketServer)
   const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
   const client = yield* Layer.build(Client.layer(ours, url))

@@ -27,7 +27,7 @@ const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithColle
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   yield* locally(fill)
   const server = StoreServer.layerWith(blog, { port: 0, login, failoverMillis: 120_000, ...patient, ...options })
-  return { port: portOf(yield* Layer.build(Layer.provide(server, backend))), locally }
+  return { port: portOf(yield* Layer.build(Layer.provide(server, Store.layer(backend)))), locally }
 })
 
 const greedily = (...args: Parameters<typeof visitGreedily>) =>

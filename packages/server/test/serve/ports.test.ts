@@ -3,7 +3,7 @@ import { Context, Effect, Fiber, Latch, Layer, Redacted, Schema } from "effect"
 import { HttpServer } from "effect/http/HttpServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
-import { Backend, DMap, DQueue } from "@weft/domain"
+import { Backend, DMap, DQueue, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -29,7 +29,9 @@ const portOf = ({ address }: Pick<SocketServer["Service"], "address">) => ("port
 
 const serveShop = (options: StoreServer.Options, backend = MemoryBackend.layer()) =>
   Effect.map(
-    Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, rawStore: true, ...options }), backend)),
+    Layer.build(
+      Layer.provide(StoreServer.layerWith(shop, { port: 0, rawStore: true, ...options }), Store.layer(backend))
+    ),
     (context) => portOf(Context.get(context, SocketServer))
   )
 

@@ -35,10 +35,13 @@ const remote = Collections.remote(shop)
 const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
 
 const serve = (options: StoreServer.OptionsWithCollections = {}, backend = MemoryBackend.layer()) =>
-  Effect.map(Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, ...options }), backend)), (context) => {
-    const { address } = Context.get(context, SocketServer)
-    return "port" in address ? address.port : 0
-  })
+  Effect.map(
+    Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, ...options }), Store.layer(backend))),
+    (context) => {
+      const { address } = Context.get(context, SocketServer)
+      return "port" in address ? address.port : 0
+    }
+  )
 
 const clients = {
   TCP: (ports: ReadonlyArray<number>, options?: Client.Options) => Client.layer(shop, urls("weft", ports), options),

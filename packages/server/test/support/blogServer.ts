@@ -41,7 +41,9 @@ process.once("message", () => {
 await Effect.gen(function* () {
   const backend = Layer.succeedContext(yield* Layer.build(FileBackend.layer({ path: process.argv[3]! })))
   yield* Effect.provide(fill, Store.layer(backend))
-  yield* Layer.build(Layer.provide(StoreServer.layerWith(blog, { port: Number(process.argv[2]), login }), backend))
+  yield* Layer.build(
+    Layer.provide(StoreServer.layerWith(blog, { port: Number(process.argv[2]), login }), Store.layer(backend))
+  )
   process.send!("ready")
   return yield* Effect.never
 }).pipe(Effect.provideService(References.MinimumLogLevel, "Error"), Effect.scoped, Effect.runPromise)

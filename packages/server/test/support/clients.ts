@@ -73,7 +73,7 @@ export const serveRecord = (
 ) => {
   const store = Layer.isLayer(backend) ? (backend as Layer.Layer<Backend>) : layerOf(backend as Backend["Service"])
   const server = StoreServer.layerWith(record as {}, { port: 0, rawStore: true, ...patient, ...options })
-  return Effect.map(Layer.build(Layer.provide(server, store)), (context) => ({
+  return Effect.map(Layer.build(Layer.provide(server, Store.layer(store))), (context) => ({
     port: (Context.get(context, SocketServer).address as { port: number }).port
   }))
 }

@@ -18,7 +18,7 @@ export const oneStore = Effect.fnUntraced(function* (layer: Layer.Layer<Backend>
   const backend = Layer.succeedContext(yield* Layer.build(layer))
   const serve = (record: {}, options: StoreServer.OptionsWithCollections = {}) => {
     const server = StoreServer.layerWith(record, { port: 0, ...patient, ...options })
-    return Effect.map(Layer.build(Layer.fresh(Layer.provide(server, backend))), portOf)
+    return Effect.map(Layer.build(Layer.fresh(Layer.provide(server, Store.layer(backend)))), portOf)
   }
   return { serve, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })

@@ -76,7 +76,7 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
   const login = Login.make({ authenticate: ({ token }) => authenticate(token!), rights })
   const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
     const host = world.addHost(name)
-    const server = Layer.provide(StoreServer.layerWith(record, { login, ...options }), backend)
+    const server = Layer.provide(StoreServer.layerWith(record, { login, ...options }), Store.layer(backend))
     yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
     return { kill: () => network.kill(host) }

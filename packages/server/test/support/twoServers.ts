@@ -19,7 +19,10 @@ export const twoServers = Effect.fnUntraced(function* (
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer(store)))
   const start = Effect.gen(function* () {
     const server = StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options })
-    const { address } = Context.get(yield* Layer.build(Layer.fresh(Layer.provide(server, backend))), SocketServer)
+    const { address } = Context.get(
+      yield* Layer.build(Layer.fresh(Layer.provide(server, Store.layer(backend)))),
+      SocketServer
+    )
     return "port" in address ? address.port : 0
   })
   const ports = [yield* start, yield* start]

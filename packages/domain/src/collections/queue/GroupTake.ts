@@ -245,6 +245,7 @@ export class GroupTakes<A> {
  * - The store is in memory, where a commit costs no round trip, or is closed.
  * - The fiber is in a transaction, an `Effect.tx`, a SQL transaction or a workflow, or under a lock. Its take must be
  *   tied to that.
+ * - An audit log must name the user for whom the fiber takes.
  * - Another version of Weft has opened the store.
  * - Values are decoded by effects, or the fiber has another clock than the store. The first fiber would use its own
  *   services for all.
@@ -255,7 +256,7 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
-  if (Context.get(context, InWorkflow) !== undefined) return undefined
+  if (Context.get(context, InWorkflow) !== undefined || engine.audit?.names(context) === true) return undefined
   if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
 }

@@ -36,6 +36,7 @@ import { SharedPriority } from "../contention/SharedPriority.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { OutdatedRead } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
+import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { WorkBudget } from "../kernel/WorkBudget.ts"
@@ -55,6 +56,13 @@ import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
  * would only delay them.
  */
 const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
+
+/** The audit log of a server, as an engine sees it. Both functions take the context of a transaction's caller. */
+export interface Audit {
+  readonly participantOf: (context: Context.Context<never>) => Participant
+  /** Whether the log names this caller, who therefore can't share a transaction with others. */
+  readonly names: (context: Context.Context<never>) => boolean
+}
 
 export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
@@ -87,6 +95,8 @@ export class Engine extends StoreClient implements EngineParts {
   readonly changeFeeds: ChangeFeeds | undefined = undefined
   /** `undefined` if reports are switched off. */
   reporter: Reporter | undefined = undefined
+  /** Set once a server with an audit log has served this store. */
+  audit: Audit | undefined = undefined
   /** Only in the engine of `Tx.explain`: the kind of each collection that it has opened. */
   explainedKinds: Map<string, string> | undefined = undefined
   /** Only in the engine of `Tx.explain`: the program's own engine, and the store that takes its place in the body. */

@@ -36,7 +36,8 @@ export interface Participant {
   afterBody?(attempt: Attempt, hasSucceeded: boolean): Work
   /**
    * The attempt is about to commit. Unless it `isWriting`, it only returns its result or error. This hook may add to the
-   * read set, or call `attempt.abort`. It runs again if the commit had to wait.
+   * read set, or call `attempt.abort`. If the attempt is writing, the hook may also add writes. It runs again if the commit
+   * had to wait.
    */
   beforeCommit?(attempt: Attempt, isWriting: boolean): void
   /**

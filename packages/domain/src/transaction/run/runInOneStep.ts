@@ -39,6 +39,7 @@ export const runInOneStep = <A>(
   if (engine.isAnyPrioritized() || fencesOf(fiber.context, engine).length > 0) return undefined
   noteStoreUser(fiber)
   const transaction = new RunningTransaction(engine, guard, fiber, options, spec)
+  if (engine.audit !== undefined) transaction.join(engine.audit.participantOf(fiber.context))
   const attempt = transaction.beginAttempt()
   try {
     const value = spec.run(attempt)

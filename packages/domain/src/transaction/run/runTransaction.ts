@@ -111,6 +111,7 @@ const addParticipants = (engine: Engine, transaction: RunningTransaction): void 
   if (tally !== undefined) transaction.join(new CountedCall(engine, transaction, tally, tally.begin()))
   const fences = fencesOf(context, engine)
   if (fences.length > 0) transaction.join(new LockCheck(fences))
+  if (engine.audit !== undefined) transaction.join(engine.audit.participantOf(context))
   if (options.participant !== undefined) transaction.join(options.participant)
 }
 

@@ -17,6 +17,7 @@ import * as Backends from "@weft/backends/Backends"
 import { splitAddress } from "@weft/backends/Settings"
 import { Backend } from "@weft/domain/Backend"
 import { Description } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import { OfferedNames } from "../../auth/rawStore.ts"
 import { checkSafety, tokenProblem } from "../../auth/safety.ts"
 import * as Monitoring from "../../Monitoring.ts"
@@ -70,7 +71,10 @@ export const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const settings = { ...given, token, admin, users, tls, updates }
   const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
   // The cast is safe, because `loadModule` has checked what the module exports.
-  const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
+  const server =
+    members === undefined
+      ? StoreServer.layer(settings)
+      : Layer.provide(StoreServer.layerWith(members as {}, settings), Store.layer())
   if (Option.isSome(httpPort)) yield* checkSafety({ host: httpHost, token, users, allowAnyone })
   // The page can't check client certificates. If the server relies on these alone, there is no page, because it would
   // let in people whom the server refuses.

@@ -55,7 +55,7 @@ const mayShare = (
   for (const [key, service] of subscriber.mapUnsafe) {
     if (!isKnownKey(key) && service !== server.mapUnsafe.get(key)) return false
   }
-  return Context.getUnsafe(subscriber, store).capabilities === Context.getOrUndefined(server, store)?.capabilities
+  return Context.getUnsafe(subscriber, store).engine === Context.getOrUndefined(server, store)?.engine
 }
 
 /**
@@ -204,9 +204,6 @@ export class LiveQueries {
     const { user } = caller
     const shares = mayShare(own, this.context, store)
     const context = shares ? this.context : own
-    // With the option `audit`, each user has a `Store` of its own. But one transaction may have to run a personal query
-    // together with shared ones (`JointRuns`), so they all use the same `Store`.
-    const personal = Context.add(own, store, Context.getUnsafe(context, store))
     const common = { store, context, withCommonPermit: this.withCommonPermit }
     const number = this.opened++
     const present = presentOf(Context.getUnsafe(own, store))
@@ -242,7 +239,7 @@ export class LiveQueries {
         const key = isAlone ? `${number} ${name}` : name
         const query =
           this.queries.get(key) ??
-          new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
+          new SharedQuery(key, served, body, { ...common, personal: isAlone ? own : undefined })
         this.queries.set(key, query)
         query.followers.add(follower)
         query.forgetIfInDoubt()

@@ -29,7 +29,7 @@ import {
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { keepAlive } from "./keepAlive.ts"
 import { Upgraded } from "./Upgraded.ts"
-import { acceptWebSockets, type WebSocketOptions } from "./webSockets.ts"
+import { acceptWebSockets, PendingUpgrade, type WebSocketOptions } from "./webSockets.ts"
 
 export interface ListenOptions extends CredentialOptions, ConnectionLimits {
   /** Listens beyond this machine although anyone may connect. */
@@ -129,8 +129,8 @@ export const listen = Effect.fnUntraced(function* (
     maxConnections,
     maxRequestBytes: wholeOption("maxRequestBytes", options.maxRequestBytes ?? 1024 * 1024, 4096),
     identify: (socket, knowsToken, claims, waitFor) =>
-      Effect.flatMap(Upgraded, (upgraded) => {
-        const refusal = terminator?.refusalOf(socket)
+      Effect.flatMap(Effect.all([Upgraded, PendingUpgrade]), ([upgraded, pending]) => {
+        const refusal = terminator?.refusalOf(socket) ?? pending?.refusal
         if (refusal !== undefined) return Effect.fail(refusal)
         if (logIn !== undefined && upgraded !== undefined && knowsToken === undefined)
           return waitFor(logIn(upgraded, claims))

@@ -8,6 +8,7 @@ import type * as net from "node:net"
 import type { Duplex } from "node:stream"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as FiberSet from "effect/FiberSet"
@@ -18,12 +19,17 @@ import * as Predicate from "effect/Predicate"
 import type * as Scope from "effect/Scope"
 import type { Socket } from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
+import type { StoreKey } from "@weft/domain/extension"
 import { sharedByCopies } from "@weft/domain/internal/copies"
+import { Denied, type Reason } from "@weft/domain/StoreError"
 import { keepAliveMillis } from "./connectionLimits.ts"
 import { PendingUpgrade } from "./webSockets.ts"
 
-/** Takes over a socket whose request asks for an upgrade. `head`: the bytes that have come after the request. */
-type Accept = (request: IncomingMessage, socket: Duplex, head: Buffer) => void
+/**
+ * Takes over a socket whose request asks for an upgrade. `head`: the bytes that have come after the request. With a
+ * `refusal`, the client gets that error in the handshake.
+ */
+type Accept = (request: IncomingMessage, socket: Duplex, head: Buffer, refusal?: Reason) => void
 
 /**
  * Returns a server without a port. `accepting` waits until it runs, and returns the function that hands it a
@@ -36,13 +42,13 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
     run: <R, E, A>(handler: (socket: Socket) => Effect.Effect<A, E, R>) =>
       Effect.gen(function* () {
         const fork = yield* FiberSet.makeRuntime<R, unknown, never>()
-        yield* Deferred.succeed<Accept, never>(running, (request, given, head) => {
+        yield* Deferred.succeed<Accept, never>(running, (request, given, head, refusal) => {
           // The cast is safe, because Node's HTTP server has sockets of `net` or `tls`. After an upgrade it no longer
           // listens for their errors, and an error without a listener would end the process.
           const socket = (given as net.Socket).on("error", () => {}).setKeepAlive(true, keepAliveMillis)
           const served = Effect.flatMap(NodeSocket.fromDuplex(Effect.succeed(socket)), handler).pipe(
             Effect.provideService(NodeSocket.NetSocket, socket),
-            Effect.provideService(PendingUpgrade, { request, head }),
+            Effect.provideService(PendingUpgrade, { request, head, refusal }),
             Effect.catchCause((cause) =>
               Cause.hasInterruptsOnly(cause) ? Effect.void : Effect.logError("A connection has failed", cause)
             )
@@ -117,12 +123,28 @@ const notUpgraded = HttpServerResponse.text("This path takes only WebSockets, on
 })
 
 /**
+ * Returns an effect that compares the stores of a request with those of the server, which are in `served`. A middleware
+ * may have provided a tenant's store. The server can't use that, and its own store would show the data of others.
+ */
+export const refusalOfStores = (stores: ReadonlyArray<StoreKey<any>>, served: Context.Context<never>, path: string) =>
+  Effect.map(Effect.context<never>(), (ofRequest) => {
+    const other = stores.find((store) => {
+      const given = Context.getOrUndefined(ofRequest, store)
+      return given !== undefined && given.engine !== Context.getUnsafe(served, store).engine
+    })
+    if (other === undefined) return undefined
+    return new Denied({
+      message: `The request for ${path} carries another ${other.key} than the one that StoreServer.layerRoute was given. A server serves one store, so nothing was read or written. For tenants, build a server on each tenant's store, with the option layer of Namespaces. If this route has a store of its own, also give the same Layer to HttpRouter.provideRequest`
+    })
+  })
+
+/**
  * Returns the handler of a route of Effect's router. It does not use `request.upgrade`, because that hides the socket,
  * which the limits and the keep-alives need. It takes over the socket instead, and returns only when that has closed,
  * so the router never writes a response to it.
  */
-export const routeOf = (accept: Accept) =>
-  Effect.flatMap(HttpServerRequest, ({ source }) => {
+export const routeOf = (accept: Accept, refusalOfRequest: Effect.Effect<Reason | undefined>) =>
+  Effect.flatMap(Effect.all([HttpServerRequest, refusalOfRequest]), ([{ source }, refusal]) => {
     if (!Predicate.hasProperty(source, "upgrade") || source.upgrade !== true) return Effect.succeed(notUpgraded)
     // Only the requests of Node have that property.
     const request = source as unknown as IncomingMessage
@@ -132,7 +154,7 @@ export const routeOf = (accept: Accept) =>
       if (socket.destroyed) return closed()
       socket.once("close", closed)
       // `head` is empty, because a client sends nothing between its request and the response.
-      accept(request, socket, Buffer.alloc(0))
+      accept(request, socket, Buffer.alloc(0), refusal)
       return Effect.sync(() => void socket.destroy())
     })
   })

@@ -78,7 +78,7 @@ const withoutParseErrors = (serialization: RpcSerialization["Service"]): RpcSeri
   }
 })
 
-/** Runs until the scope ends. `around` wraps the work for each connection. */
+/** Runs until the scope ends. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
   server: SocketServer["Service"],
@@ -90,7 +90,6 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
     readonly handlers: Context.Context<Rpc.ToHandler<R> | Rpc.Middleware<R> | Rpc.ServicesServer<R>>
     readonly wrapProtocol: (protocol: RpcServer.Protocol["Service"]) => RpcServer.Protocol["Service"]
     readonly disableTracing: boolean
-    readonly around: <A, E>(connection: Effect.Effect<A, E>) => Effect.Effect<A, unknown>
   }
 ) {
   const calls = yield* Effect.acquireRelease(Scope.make("parallel"), closeInTime)
@@ -121,8 +120,6 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   })
   const [binary, json] = [yield* start(layerSerialization), yield* start(layerJsonLines, counting(group))]
   yield* Effect.forkScoped(
-    server.run((socket) =>
-      Effect.flatMap(WebSocketStream, (stream) => options.around((stream === undefined ? binary : json)(socket)))
-    )
+    server.run((socket) => Effect.flatMap(WebSocketStream, (stream) => (stream === undefined ? binary : json)(socket)))
   )
 })

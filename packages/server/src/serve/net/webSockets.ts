@@ -10,6 +10,7 @@ import { type WebSocket, WebSocketServer } from "@effect/platform-node/NodeWS"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as SocketServer from "effect/socket/SocketServer"
+import type { Reason } from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal"
 import type { Refused } from "../../auth/refusals.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
@@ -33,6 +34,8 @@ export const PendingUpgrade = Context.Reference<Upgrade | undefined>("@weft/serv
 interface Upgrade {
   readonly request: http.IncomingMessage
   readonly head: Buffer
+  /** Why the client may not connect, whoever it is. */
+  readonly refusal?: Reason | undefined
 }
 
 export interface WebSocketOptions {

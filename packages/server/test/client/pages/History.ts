@@ -6,7 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Metric from "effect/Metric"
 import * as Stream from "effect/Stream"
-import { type Store, Tx } from "@weft/domain"
+import { Store, Tx } from "@weft/domain"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
@@ -57,7 +57,7 @@ class History implements Stage {
     this.ledger.releases.add(release)
     this.world.trace(`${server} starts with the ${release} release`)
     const served = StoreServer.layerWith<typeof records.old>(records[release], { login })
-    this.cluster.launch(server, Layer.provide(served, Layer.succeed(Conditions, this.conditions)))
+    this.cluster.launch(server, Layer.provide(served, [Store.layer(), Layer.succeed(Conditions, this.conditions)]))
   }
 
   operate(name: Edit["name"], team: string, user: string) {

@@ -9,6 +9,7 @@ import { Backend } from "@weft/domain/Backend"
 import { Machine } from "@weft/domain/core/machine/Machine"
 import { MachineSnapshot } from "@weft/domain/core/machine/MachineSnapshot"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { Store } from "@weft/domain/Store"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import { type Fault, Faults } from "@weft/domain/testing/FaultyBackend"
 import { OpenPort } from "../../../src/serve/net/listen.ts"
@@ -84,7 +85,7 @@ export class Cluster {
     const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
     const options = { token: Redacted.make("administrator"), users: this.tokens(), updates: Stream.fromQueue(updates) }
     this.updates.set(name, updates)
-    this.launch(name, StoreServer.layerWith(bank, options))
+    this.launch(name, Layer.provide(StoreServer.layerWith(bank, options), Store.layer()))
   }
 
   /** Starts any server. */
