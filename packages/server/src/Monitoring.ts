@@ -63,7 +63,7 @@ export const layer = (
 ): Layer.Layer<HttpServer, StoreError.StoreError, Backend> =>
   Layer.unwrap(
     Effect.map(Effect.andThen(checkPort(port), limitedHttpServer(limits)), ({ context, server }) =>
-      HttpRouter.serve(Layer.merge(routes, more), { disableLogger: true, disableListenLog: true }).pipe(
+      HttpRouter.serve(Layer.merge(Layer.fresh(routes), more), { disableLogger: true, disableListenLog: true }).pipe(
         Layer.provideMerge(NodeHttpServer.layer(() => server, { host, port, gracefulShutdownTimeout: "1 second" })),
         Layer.provide([Layer.succeedContext(context), layerForwarding()]),
         // These requests are no part of the application's work.

@@ -27,6 +27,7 @@ import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { Options, ServerFunction } from "./collections/serverFunction.ts"
 import { hasNoSession } from "./protocol/calls/sessionHeaders.ts"
+import { asFunction } from "./serve/errors/advice.ts"
 import { bodyLimit } from "./serve/limits/bodyLimit.ts"
 import { sessionId } from "./serve/locks/sessionHandlers.ts"
 
@@ -45,6 +46,9 @@ type BoundErrors<Retry, Timeout> =
  * `run` commits once for each call, even if the client retries the call at another server. If `run` waits by
  * `Tx.retry`, give the function a `timeout` that is shorter than the client's. If the client's timeout ends first, the
  * caller gets `CommitUnknown`. A caller that has given an `idempotencyKey` can then safely call again.
+ *
+ * All of `run` is one transaction. So it can't take a lock, use another store, or wait for a job or a workflow that it
+ * has started. Let the client take the lock or wait for the job, or call the function from an RPC of your own.
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
  *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
@@ -96,7 +100,7 @@ export const make = <
   }
   const limited = timeout === undefined ? bodyLimit(name, store) : identity
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
-    Tx.transactWith(limited(Effect.suspend(() => run(input))), options)
+    Tx.transactWith(limited(asFunction(() => run(input))), options)
   return Object.assign(call, { "~serverFunction": { name, store, payload, success, error, keyMillis } })
 }
 

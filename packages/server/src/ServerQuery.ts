@@ -24,6 +24,7 @@ import * as Tx from "@weft/domain/Tx"
 import type { ServerQuery } from "./collections/query.ts"
 import type { Options as CommonOptions } from "./collections/serverFunction.ts"
 import { wire } from "./protocol/Wire.ts"
+import { asQuery } from "./serve/errors/advice.ts"
 
 export type { Query, RemoteQuery, ServerQuery } from "./collections/query.ts"
 
@@ -91,7 +92,7 @@ export const make = <
   const store: StoreKey<any> = given ?? Store
   const lifetimeMillis = lifetimeOption(options.lifetime)
   const lasting = <A, E, Services>(step: () => Effect.Effect<A, E, Services>) =>
-    withLifetime(Effect.suspend(step), lifetimeMillis)
+    withLifetime(asQuery(step), lifetimeMillis)
   const body = (input: Input) => lasting(() => run(input))
   const authorize =
     decide &&

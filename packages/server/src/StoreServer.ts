@@ -171,7 +171,7 @@ export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>,
  *
  * The calls get the services of this Layer, not those of the request. If the request carries another `Store`, for
  * example from a middleware, its client fails with `Denied`. So if the route has a store of its own beside a default
- * one, give that Layer both to `Layer.provide` and to `HttpRouter.provideRequest`.
+ * one, write `route.pipe(HttpRouter.provideRequest(store), Layer.provide(store))`.
  *
  * - Errors: `Denied` if there is neither a `login`, nor a token, nor `allowAnyone`.
  * - Cost: as `layerWith`, without the port.
@@ -235,7 +235,7 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
   const [backend, clock] = [yield* Backend, yield* Clock.Clock]
   const { version } = StoreCheck.of(backend)
   const typed = layerTypedHandlers<C>(collections, options)
-  const handlers = yield* Layer.build(Layer.mergeAll(layerRawHandlers(), layerRawStoreGuard, typed))
+  const handlers = yield* Layer.build(Layer.mergeAll(layerRawHandlers(), Layer.fresh(layerRawStoreGuard), typed))
   const server = yield* accept(options, options)
   yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
     // The cast is right, because these are the handlers of the two merged groups.

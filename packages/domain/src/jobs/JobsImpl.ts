@@ -261,7 +261,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, options) => {
     const schedules = Array.from(given)
     const declared = Effect.flatMap(
-      onlyOutside(`${this.name}.declareSchedules`, "Use `repeat` there, or call it outside."),
+      onlyOutside(`${this.name}.declareSchedules`, { inside: "Use `repeat` there.", outside: "Or call it outside." }),
       () => keepDeclared(this.name, (last) => this.forClients.declare(options.name, schedules, last), outsideLocks)
     )
     return unlessUndefined("declareSchedules", { name: options?.name }, ["name"], declared)

@@ -34,7 +34,8 @@ import { Recognizer } from "../interop/compensations.ts"
 import { asOwnSide } from "../interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../store/Store.ts"
-import { isInTransaction } from "../transaction/run/runTransaction.ts"
+import { adviceIn } from "../transaction/run/advice.ts"
+import { attemptOf, isInTransaction } from "../transaction/run/runTransaction.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { handleJob } from "./handleJob.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
@@ -171,8 +172,13 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
 const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
   Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
     const { detached = false, discard = false, executionId } = options
-    if (!discard && isInTransaction(yield* Effect.context())) {
-      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. Use { discard: true }`
+    const attempt = discard ? undefined : attemptOf(yield* Effect.fiber)
+    if (attempt !== undefined) {
+      const advice = adviceIn(attempt, {
+        inside: "Use { discard: true }.",
+        outside: "Wait for it after the transaction."
+      })
+      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. ${advice}`
       return yield* Effect.die(new Error(message))
     }
     const run = yield* runOf(shared)

@@ -17,7 +17,14 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
-import { isInEffectTx, isInTransaction, NamespaceMismatch, writeInEffectTx } from "@weft/domain/internal"
+import {
+  attemptOf,
+  isInEffectTx,
+  isInTransaction,
+  NamespaceMismatch,
+  ownAdviceOf,
+  writeInEffectTx
+} from "@weft/domain/internal"
 import { HolderSessions, IsPatient, Outages, refuseInWorkflow, untilCutOff } from "@weft/domain/internal/client"
 import {
   closedError,
@@ -202,7 +209,9 @@ const untilBegun = <A, E>(self: Stream.Stream<A, E>, outages: Outages): Stream.S
 const outsideTransaction =
   <A>(tag: string, start: (fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A, StoreError>): typeof start =>
   (fiber) =>
-    isInTransaction(fiber.context) ? Effect.die(new NamespaceMismatch(tag, Remote.key)) : start(fiber)
+    isInTransaction(fiber.context)
+      ? Effect.die(new NamespaceMismatch(tag, Remote.key, ownAdviceOf(attemptOf(fiber)!)))
+      : start(fiber)
 
 /**
  * Returns an effect that ends when the fiber loses a lock or a lease that it holds now, or `undefined` if it holds

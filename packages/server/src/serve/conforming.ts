@@ -7,6 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
+import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
 import type { Member, Operation } from "../collections/Kind.ts"
@@ -17,12 +18,21 @@ import { countFailure } from "./errors/countFailure.ts"
 type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
 /** Returns a function that tries to encode a value with `schema`, and dies if the value does not fit. */
-const checkOf = (what: string, schema: Schema.Constraint) => {
+const checkOf = (schema: Schema.Constraint, describe: (value: unknown, issue: string) => string) => {
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
   return (value: unknown) =>
-    Effect.catchEager(encode(value), ({ message }) =>
-      Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
-    )
+    Effect.catchEager(encode(value), ({ message }) => Effect.die(new TypeError(describe(value, message))))
+}
+
+/** If no Schema has the error's tag, the issue only lists all errors of Weft. So this names the error that came. */
+const describeError = (error: unknown, issue: string): string => {
+  const tag = Predicate.hasProperty(error, "_tag")
+    ? String(error._tag)
+    : error instanceof Error
+      ? error.name
+      : typeof error
+  const why = issue.includes("ServerDefect") ? "Declare it in the option `error`, or handle it" : issue
+  return `its error ${tag} does not fit its Schema: ${why}`
 }
 
 /**
@@ -33,8 +43,8 @@ const checkOf = (what: string, schema: Schema.Constraint) => {
 export const conforming = ({ name, need, store }: Member, { error, mode, success }: Operation): Check => {
   // `need` is the kind of right that a caller needs. It is "function" for both functions and queries.
   if (need !== "function") return identity
-  const checkResult = checkOf("result", success)
-  const checkError = checkOf("error", failuresOf(error))
+  const checkResult = checkOf(success, (_, issue) => `its result does not fit its Schema: ${issue}`)
+  const checkError = checkOf(failuresOf(error), describeError)
   // A query's result is checked after its transaction has succeeded. So the reports of this process, which count failed
   // transactions, must be told of a mismatch.
   const checkAndCount = (value: unknown) =>

@@ -213,7 +213,7 @@ it("weft serve --module offers the exports that it can, and says what is wrong w
   run(
     Effect.gen(function* () {
       const load = (name: string) => loadModule(path.join(import.meta.dirname, "../support", name))
-      expect(Object.keys(yield* load("shop.ts")).toSorted()).toEqual(["accounts", "book", "letters"])
+      expect(Object.keys((yield* load("shop.ts")).members).toSorted()).toEqual(["accounts", "book", "letters"])
       expect((yield* Effect.flip(load("freePort.ts"))).message).toContain("exports no collection")
       expect((yield* Effect.flip(load("missing.ts"))).message).toContain("can't be loaded")
     })

@@ -471,7 +471,10 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
-    onlyOutside(`${this.name}.messages`, "Use `take` of a subscription there, or run the stream outside.").pipe(
+    onlyOutside(`${this.name}.messages`, {
+      inside: "Use `take` of a subscription there.",
+      outside: "Or run the stream outside."
+    }).pipe(
       Effect.andThen(this.messagesFrom(from)),
       Effect.flatMap(({ messages }) => Effect.as(reportListening, messages)),
       Stream.unwrap

@@ -7,13 +7,14 @@ interface Labelled {
 /** A collection of another store was used inside a transaction. Nothing was read or written there. */
 export class NamespaceMismatch extends Error {
   readonly _tag = "NamespaceMismatch"
-  constructor(label: string, store: string, used?: Labelled, current?: Labelled) {
+  /** `advice`: see `ownAdviceOf`. */
+  constructor(label: string, store: string, advice: string | undefined, used?: Labelled, current?: Labelled) {
     super(
       used?.partitionLabel !== undefined && current?.partitionLabel !== undefined
         ? `"${label}" uses ${used.partitionLabel}, but the current transaction runs in ${current.partitionLabel}. ` +
             `A transaction stays in one partition, so nothing was written. Give data that changes together the same partition key, or reach the other partition with a job (\`send\`).`
         : `"${label}" belongs to another store ("${store}" as provided here) than the current transaction. ` +
-            `A transaction can use only one store. Move the operation out of it, or provide the same store to both.`
+            `A transaction can use only one store. ${advice ?? "Move the operation out of it, or provide the same store to both."}`
     )
     this.name = "NamespaceMismatch"
   }

@@ -39,7 +39,8 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown> & InSto
       return openThenRun(this, opening, engine)
     const attempt = attemptOf(fiber)
     if (attempt === undefined) return runAlone(this, engine, fiber)
-    if (attempt.engine !== engine) return inOtherEngine(this, labelOf(this), this.store, engine, engineIn(attempt))
+    if (attempt.engine !== engine)
+      return inOtherEngine(this, labelOf(this), this.store, engine, engineIn(attempt), attempt)
     return attempt.perform(this.run, fiber, opening)
   }
 })

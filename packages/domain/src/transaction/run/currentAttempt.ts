@@ -12,6 +12,7 @@ import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { Transaction } from "../kernel/Transaction.ts"
+import { ownAdviceOf } from "./advice.ts"
 import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
@@ -52,12 +53,13 @@ export const inOtherEngine = <A, E, R>(
   label: string,
   store: StoreKey<any>,
   used: Engine,
-  engine: Engine
+  engine: Engine,
+  attempt: Attempt
 ): Effect.Effect<A, E, R> =>
   engine.standsIn?.own === used
     ? // The cast is right, because `explain.ts` has made a store.
       Effect.provideService(self, store as Context.Key<never, object>, engine.standsIn.store)
-    : Exit.die(new NamespaceMismatch(label, store.key, used, engine))
+    : Exit.die(new NamespaceMismatch(label, store.key, ownAdviceOf(attempt), used, engine))
 
 /** Runs one of the engine's own operations in the current attempt. */
 export const inAttempt = <A>(run: (attempt: Attempt) => A): Effect.Effect<A, StoreError> =>

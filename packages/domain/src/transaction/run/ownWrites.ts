@@ -14,6 +14,7 @@ import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
 import { readMerged } from "../kernel/readMerged.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
+import { adviceIn } from "./advice.ts"
 
 /** Refuses a call that needs the commit of an own write. `lack` says what is missing, such as "The job cannot end". */
 export const needsCommit = (lack: string, cure: string, key?: Key): StoreError =>
@@ -31,7 +32,10 @@ export const committedVersion = (tx: TxView, collection: string, key: Key): Vers
   if (!tx.hasWritten(key)) return tx.versionOf(key)
   throw needsCommit(
     `The value that was just written to ${JSON.stringify(collection)} has no version`,
-    "Use `get`, or call `getVersioned` after the transaction. `Tx.versioned` around it returns the new version.",
+    adviceIn(asAttempt(tx), {
+      inside: "Use `get`.",
+      outside: "Or call `getVersioned` after the transaction. `Tx.versioned` around it returns the new version."
+    }),
     key
   )
 }

@@ -66,10 +66,11 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
     if (attempt.engine !== engine)
       return inOtherEngine(
         transact(self, store, options),
-        options.label ?? "transaction",
+        options.label ?? "Tx.transact",
         store,
         engine,
-        engineIn(attempt)
+        engineIn(attempt),
+        attempt
       )
     return nestedTransaction(self, attempt, fiber, options)
   })

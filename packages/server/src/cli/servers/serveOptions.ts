@@ -40,7 +40,7 @@ export const options = {
   port: withDefault(Flag.Int("port"), defaultPort, "Port to listen on. 0: any free one"),
   module: optional(
     Flag.String("module"),
-    "A module that exports collections, locks, tuple spaces and functions. The port offers only them, also over WebSockets"
+    "A module that exports collections, locks, tuple spaces and functions, and their services as `layer`. The port offers only them, also over WebSockets"
   ),
   rawStore: toggle(
     "raw-store",

@@ -27,7 +27,7 @@ import { layerForwarding } from "../../serve/store/layerForwarding.ts"
 import * as StoreServer from "../../StoreServer.ts"
 import { announceWait, fileOf, refuse } from "../common.ts"
 import type { ServeOptions } from "./serveOptions.ts"
-import { loadModule } from "./userModule.ts"
+import { isInServedStore, loadModule } from "./userModule.ts"
 
 /** Sends logs, metrics and spans to a collector, if the environment variables of OpenTelemetry name one. */
 const collector = Otlp.layerFromConfig({ resource: { serviceName: "weft" } }).pipe(
@@ -69,18 +69,21 @@ export const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const { tls, token, updates, users } = yield* readCredentials(paths, fixed)
   const admin = Option.getOrUndefined(given.admin)
   const settings = { ...given, token, admin, users, tls, updates }
-  const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
-  // The cast is safe, because `loadModule` has checked what the module exports.
+  const module = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
+  const members = module?.members
   const server =
-    members === undefined
+    module === undefined
       ? StoreServer.layer(settings)
-      : Layer.provide(StoreServer.layerWith(members as {}, settings), Store.layer())
+      : // The cast is safe, because `loadModule` has checked what the module exports.
+        StoreServer.layerWith(members as {}, settings).pipe(Layer.provide(module.layer), Layer.provide(Store.layer()))
   if (Option.isSome(httpPort)) yield* checkSafety({ host: httpHost, token, users, allowAnyone })
   // The page can't check client certificates. If the server relies on these alone, there is no page, because it would
   // let in people whom the server refuses.
   const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
   const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
-  const collections = Object.values(members ?? {}).filter(Predicate.isObject)
+  const collections = Object.values(members ?? {})
+    .filter(Predicate.isObject)
+    .filter(isInServedStore)
   // `undefined` means that the server offers the raw store. Otherwise the HTTP port may name only these collections.
   const offered =
     members === undefined || given.rawStore

@@ -1,10 +1,13 @@
 /**
  * Loads the user's module for `weft serve --module`, and picks out the collections, locks, tuple spaces and functions
- * that the server shall offer.
+ * that the server shall offer, and the Layer with their services.
  */
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Predicate from "effect/Predicate"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -14,9 +17,49 @@ const invalid = (why: string, advice: string) => invalidInput(`${why}. The serve
 
 const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
 
+/** Whether a member is in the store that the command serves. Others are in named stores. */
+export const isInServedStore = (handle: unknown): boolean => (memberOf(handle)!.store ?? Store).key === Store.key
+
+/**
+ * Builds the module's `layer` on the served store. The types of a module are gone when it runs, so this checks only the
+ * services that its members name: their stores.
+ */
+const servicesOf = (
+  file: string,
+  layer: Layer.Layer<never, unknown, Store>,
+  members: ReadonlyArray<readonly [string, unknown]>
+) =>
+  Effect.gen(function* () {
+    const services = yield* Effect.catchCauseIf(
+      Layer.build(layer),
+      (cause) => !Cause.hasInterruptsOnly(cause),
+      (cause) =>
+        invalid(
+          `The export \`layer\` of ${file} has failed: ${String(Cause.squash(cause))}`,
+          "The command gives that Layer Store and Backend. Provide all else that it needs in the module"
+        )
+    )
+    const own = Context.getOrUndefined(services, Store)
+    if (own !== undefined && own.engine.backend !== (yield* Store).engine.backend) {
+      return yield* invalid(
+        `The export \`layer\` of ${file} provides a Store on another backend than the one to serve`,
+        "Leave its Store out, or use Store.layer(options) without a backend"
+      )
+    }
+    for (const [name, handle] of members) {
+      const { store } = memberOf(handle)!
+      if (isInServedStore(handle) || services.mapUnsafe.has(store!.key)) continue
+      return yield* invalid(
+        `"${name}" of ${file} is in the named store ${store!.key}, which nothing provides`,
+        "Export a Layer with that store as `layer` of the module"
+      )
+    }
+    return services
+  }).pipe(Layer.effectContext)
+
 /**
  * Returns the members that a module offers: those of its default export, or else its named exports. It leaves out
- * everything else, such as Schemas.
+ * everything else, such as Schemas. `layer` has their services.
  */
 export const loadModule = Effect.fnUntraced(function* (file: string) {
   const exports: Readonly<Record<string, unknown>> = yield* Effect.tryPromise({
@@ -32,7 +75,13 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
       "Export them by their names, or as one record by default. It must use the same copy of Weft as this command"
     )
   }
-  const [foreign] = members.find(([, handle]) => (memberOf(handle)!.store ?? Store).key !== Store.key) ?? []
-  if (foreign === undefined) return Object.fromEntries(members)
-  return yield* invalid(`"${foreign}" of ${file} is in a named store`, "Serve several stores by StoreServer.layerWith")
+  const { layer = Layer.empty } = exports
+  if (!Layer.isLayer(layer) && memberOf(layer) === undefined)
+    return yield* invalid(
+      `The export \`layer\` of ${file} is no Layer`,
+      "Export a Layer with the services of its functions, or rename it"
+    )
+  // The cast is a claim that `servicesOf` checks by building the Layer.
+  const given = (Layer.isLayer(layer) ? layer : Layer.empty) as Layer.Layer<never, unknown, Store>
+  return { members: Object.fromEntries(members), layer: servicesOf(file, given, members) }
 })

@@ -68,7 +68,7 @@ export interface Connection<L extends Link> extends ServerState {
 /** Says that a new connection replaces one that was silent for `millis`. */
 export const logSilence = ({ host, port }: Server, millis: number): Effect.Effect<void> =>
   Effect.logWarning(
-    `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
+    `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, the server is overloaded, or the network loses packets.`
   )
 
 /**

@@ -24,10 +24,17 @@ const reasonOf = (what: string, commit: CommitId | undefined) =>
 /** What users see in place of a defect. A function runs with the server's rights, so its defect may quote anything. */
 const hidden = "it has a defect, which only administrators see"
 
+/** `weft serve` can't see which services the code of a module needs, so a missing one shows only in a call. */
+const adviceFor = (defect: unknown): string =>
+  // Effect has no code for this defect.
+  defect instanceof Error && defect.message.startsWith("Service not found")
+    ? ". Provide the missing service to the server's Layer. For weft serve, export a Layer with it as `layer` of the module"
+    : ""
+
 /** Logs a defect, and returns what the caller may know of it. */
 const report = (name: string, defect: unknown): Effect.Effect<string> =>
   Effect.andThen(
-    Effect.logError(`${name} has a defect`, Cause.die(defect)),
+    Effect.logError(`${name} has a defect${adviceFor(defect)}`, Cause.die(defect)),
     Effect.map(Effect.all([Effect.serviceOption(Caller), ReachesRawStore]), ([caller, reaches]) => {
       // A run that several readers share has no caller.
       const isAdministrator = Option.exists(caller, ({ _tag }) => _tag === "Administrator")

@@ -1,0 +1,30 @@
+/**
+ * Chooses the advice of a refusal inside a transaction. The usual one is to move the call before, after or around the
+ * transaction. A server's function has no such place, because all of it is the transaction. So it brings its own advice.
+ */
+import { typeId } from "../../core/typeId.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import type { Participant } from "../kernel/Participant.ts"
+
+/** What to do instead of a refused call. A plain string needs a place outside the transaction. */
+export type Cure = string | { readonly inside: string; readonly outside: string }
+
+/** Takes the place of the advice to leave the transaction. It is a participant only so that the transaction keeps it. */
+export class OwnAdvice implements Participant {
+  static readonly is = typeId(this, "OwnAdvice")
+  readonly text: string
+
+  constructor(text: string) {
+    this.text = text
+  }
+
+  /** A participant must have one of the hooks. */
+  afterEnd(): void {}
+}
+
+export const ownAdviceOf = ({ transaction }: Attempt): string | undefined => transaction.find(OwnAdvice.is)?.text
+
+export const adviceIn = (attempt: Attempt, cure: Cure): string => {
+  const own = ownAdviceOf(attempt)
+  return typeof cure === "string" ? (own ?? cure) : `${cure.inside} ${own ?? cure.outside}`
+}
