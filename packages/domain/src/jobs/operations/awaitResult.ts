@@ -12,7 +12,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
-import { asAttempt } from "../../transaction/kernel/Attempt.ts"
 import { adviceIn } from "../../transaction/run/advice.ts"
 import { needsCommit } from "../../transaction/run/ownWrites.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
@@ -40,7 +39,7 @@ const look = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | 
   // A transaction that waits commits nothing. If this transaction has added the job itself, no worker could ever see
   // that job, and the wait would never end.
   if (!tx.hasWritten(cells.listKey(id, record))) return Outcomes.lastSerialOf(record)
-  throw needsCommit(`${nameOf(queue, id)} cannot end`, adviceIn(asAttempt(tx), "Wait for it after the transaction."))
+  throw needsCommit(`${nameOf(queue, id)} cannot end`, adviceIn(tx, "Wait for it after the transaction."))
 }
 
 /** Waits for the outcome of the job with this serial, or of the one that replaces it. */

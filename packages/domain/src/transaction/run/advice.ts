@@ -5,6 +5,7 @@
 import { typeId } from "../../core/typeId.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Participant } from "../kernel/Participant.ts"
+import type { TxView } from "../kernel/TxView.ts"
 
 /** What to do instead of a refused call. A plain string needs a place outside the transaction. */
 export type Cure = string | { readonly inside: string; readonly outside: string }
@@ -22,9 +23,10 @@ export class OwnAdvice implements Participant {
   afterEnd(): void {}
 }
 
-export const ownAdviceOf = ({ transaction }: Attempt): string | undefined => transaction.find(OwnAdvice.is)?.text
+// The cast is that of `asAttempt`. Browsers load this file, so it must not import that one.
+export const ownAdviceOf = (tx: TxView): string | undefined => (tx as Attempt).transaction.find(OwnAdvice.is)?.text
 
-export const adviceIn = (attempt: Attempt, cure: Cure): string => {
-  const own = ownAdviceOf(attempt)
+export const adviceIn = (tx: TxView, cure: Cure): string => {
+  const own = ownAdviceOf(tx)
   return typeof cure === "string" ? (own ?? cure) : `${cure.inside} ${own ?? cure.outside}`
 }

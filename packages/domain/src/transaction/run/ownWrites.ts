@@ -32,7 +32,7 @@ export const committedVersion = (tx: TxView, collection: string, key: Key): Vers
   if (!tx.hasWritten(key)) return tx.versionOf(key)
   throw needsCommit(
     `The value that was just written to ${JSON.stringify(collection)} has no version`,
-    adviceIn(asAttempt(tx), {
+    adviceIn(tx, {
       inside: "Use `get`.",
       outside: "Or call `getVersioned` after the transaction. `Tx.versioned` around it returns the new version."
     }),

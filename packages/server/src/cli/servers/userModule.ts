@@ -30,14 +30,11 @@ const servicesOf = (
   members: ReadonlyArray<readonly [string, unknown]>
 ) =>
   Effect.gen(function* () {
-    const services = yield* Effect.catchCauseIf(
-      Layer.build(layer),
-      (cause) => !Cause.hasInterruptsOnly(cause),
-      (cause) =>
-        invalid(
-          `The export \`layer\` of ${file} has failed: ${String(Cause.squash(cause))}`,
-          "The command gives that Layer Store and Backend. Provide all else that it needs in the module"
-        )
+    const services = yield* Effect.catchCause(Layer.build(layer), (cause) =>
+      invalid(
+        `The export \`layer\` of ${file} has failed: ${String(Cause.squash(cause))}`,
+        "The command gives that Layer Store and Backend. Provide all else that it needs in the module"
+      )
     )
     const own = Context.getOrUndefined(services, Store)
     if (own !== undefined && own.engine.backend !== (yield* Store).engine.backend) {

@@ -1,0 +1,66 @@
+/**
+ * Calls each feature from each place where an application's code runs. A call takes effect exactly once, also if its
+ * place runs it again. Or it is refused, takes no effect, and its advice can be followed in that place.
+ */
+import * as fs from "node:fs"
+import { Cause, Effect, Exit } from "effect"
+import { expect, it } from "vitest"
+import { until } from "@weft/domain/testing/until"
+import { run } from "../../packages/server/test/support/served.ts"
+import { type Feature, features, others, type Step } from "./features.ts"
+import { type Place, places } from "./places.ts"
+import { Failures } from "./served.ts"
+
+/** Advice that needs a place outside the transaction. */
+const leaving = /outside|(before|after|around) the transaction|out of it|same store/
+
+/** Returns the advice that a cell must give, or `undefined` if its call must work. */
+const adviceOf = ({ kind: place }: Place, { count, kind, name }: Feature): RegExp | undefined => {
+  if (place === "plain" || kind === "reads") return undefined
+  if (place === "workflow")
+    return count === undefined || isSafeToReplay.test(name) ? undefined : /outside a step.* Activity/
+  if (kind === "commitsAlone") return undefined
+  if (kind === "writes") return place === "query" ? /may only read.* function of the server/ : undefined
+  if (place === "query") return /client make the other call.* RPC of your own/
+  return place === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : leaving
+}
+
+/** What the function of a workflow may do outside its steps, besides reading. */
+const isSafeToReplay = /^(WeftWorkflow|WeftPersistence)/
+
+/** Returns what is wrong with a cell, if anything. */
+const faultOf = Effect.fnUntraced(function* (place: Place, feature: Feature, call: (name: string) => Step) {
+  const { before = Effect.void, count, isLate, name } = feature
+  yield* before
+  const exit = yield* Effect.exit(call(name))
+  const failure = (yield* Failures).get(name) ?? (Exit.isFailure(exit) ? String(Cause.squash(exit.cause)) : undefined)
+  const advice = adviceOf(place, feature)
+  if (advice === undefined ? failure !== undefined : !advice.test(failure ?? "")) return failure ?? "is not refused"
+  if (["function", "query"].includes(place.kind) && leaving.test(failure ?? "")) return `leads nowhere: ${failure}`
+  const wanted = advice === undefined ? 1 : 0
+  const times = yield* until(count ?? Effect.succeed(wanted), (found) => isLate !== true || found >= wanted)
+  // The guide says that these take effect in each attempt.
+  const isPerAttempt = feature.kind === "commitsAlone" && ["transaction", "function"].includes(place.kind)
+  return times === wanted || (isPerAttempt && times === 2) ? undefined : `has taken effect ${times} times`
+})
+
+it.for(places)("each feature works in $name, or is refused with an advice for that place", (place) =>
+  Effect.gen(function* () {
+    const { call, context } = yield* place.open
+    const cells = Effect.forEach(features, (feature) => faultOf(place, feature, call))
+    const faults = yield* Effect.provideContext(cells, context)
+    expect(features.flatMap(({ name }, i) => (faults[i] === undefined ? [] : `${name}: ${faults[i]}`))).toEqual([])
+  }).pipe((test) => run(test as Effect.Effect<void>))
+)
+
+it("each public module has a row, or a reason why it needs none", () => {
+  const modules = ["domain", "server", "tuplespace"].flatMap((name) => {
+    const report = fs.readFileSync(new URL(`../../api/${name}.txt`, import.meta.url), "utf8")
+    return Array.from(report.matchAll(/^@weft\/\w+\/(?:\w+\/)?(\w+) /gm), ([, module]) => module!)
+  })
+  const known = [
+    ...features.map(({ name }) => name.split(":")[0]!),
+    ...Object.values(others).flatMap((names) => names.trim().split(/\s+/))
+  ]
+  expect(new Set(known)).toEqual(new Set(modules))
+})
