@@ -317,7 +317,7 @@ it.live(
         )
         // A wait that reaches its limit is no problem.
         assert.deepInclude(yield* Effect.provide(Effect.flip(poll({})), connection), { wasWaiting: true })
-      }).pipe(Effect.provide(StoreServer.layerWith(app, { port: 0 })))
+      }).pipe(Effect.provide(Layer.fresh(Layer.provide(StoreServer.layerWith(app, { port: 0 }), Store.layer()))))
       assert.sameMembers(
         (yield* problems).map((line) => line.split(" · ")[1]),
         [
