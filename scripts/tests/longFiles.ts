@@ -75,6 +75,7 @@ const takingLong = [
   "packages/tuplespace/test/StoreTupleSpace.test.ts",
   "packages/tuplespace/test/transactions.test.ts",
   "test/compose/everywhere.test.ts",
+  "test/compose/servers.test.ts",
   "test/copies/otherVersion.test.ts",
   "test/copies/sameVersion.test.ts",
   "test/effect/activities.test.ts",

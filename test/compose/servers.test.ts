@@ -91,7 +91,7 @@ it("each of two monitoring ports answers", () =>
 
 const options = { path: "/weft", allowAnyone: true } as const
 
-it.for([Store, Billing])("a route refuses a request that carries another store: $key", (key) =>
+it.for(Object.entries({ Store, Billing }))("a route refuses a request that carries another store: %s", ([, key]) =>
   Effect.gen(function* () {
     const record = { visits, bills: DCounter.make("bills", { store: Billing }) }
     const ofTenant = (key as typeof Store).layer(MemoryBackend.layer())
@@ -115,11 +115,18 @@ it("a route with its own store beside a default one works as its refusal advises
 
 const tokens = { ada: Redacted.make("ada"), bob: Redacted.make("bob") }
 const letters = DQueue.make("letters", { value: Schema.Int })
+let takers = 0
 /** Its take runs outside a transaction, where fibers could share one commit. */
 const takeLater = ServerFunction.make("takeLater", {
   payload: {},
   success: Schema.Void,
-  run: () => Tx.onCommit(Effect.orDie(letters.take))
+  run: () =>
+    Tx.onCommit(
+      Effect.andThen(
+        Effect.sync(() => takers++),
+        Effect.orDie(letters.take)
+      )
+    )
 })
 const office = { visits, letters, takeLater }
 
@@ -160,10 +167,10 @@ it.for(Object.entries(stores))("the audit log of a store %s names each caller, a
     yield* remote.visits.add(1).pipe(as("bob"))
     expect((yield* logOf("visits")).map(({ user }) => user)).toEqual(["ada", "bob"])
 
+    takers = 0
     const takes = (["ada", "bob", "ada", "bob"] as const).map((user) => remote.takeLater({}).pipe(as(user)))
     const all = yield* Effect.forkChild(Effect.all(takes, { concurrency: "unbounded" }))
-    const { engine } = yield* Store
-    yield* until(() => engine.stats.waits > 0)
+    yield* until(() => takers === 4)
     yield* letters.offerAll([1, 2, 3, 4])
     yield* Fiber.join(all)
     expect((yield* logOf("letters")).map(({ user }) => user).toSorted()).toEqual(["ada", "ada", "bob", "bob"])
