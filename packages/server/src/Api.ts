@@ -81,7 +81,10 @@ export const of = <const C extends Readonly<Record<string, unknown>>>(
 ): { readonly [N in keyof C]: Declaration<C[N], undefined> } =>
   // The cast is right, because the result has the same keys as `collections`.
   Object.fromEntries(
-    Object.entries(collections).map(([tag, handle]) => [tag, declaration(memberOf(tag, handle), undefined)])
+    Object.entries(collections).map(([tag, handle]) => [
+      tag,
+      { ...declaration(memberOf(tag, handle), undefined), "~handle": handle }
+    ])
   ) as { readonly [N in keyof C]: Declaration<C[N], undefined> }
 
 /** What all declarations take. */

@@ -223,7 +223,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
       use: (id, step) =>
         Effect.catchTag(
-          leases.use(id, (job) => step(this.#runOf(job))),
+          leases.use(id, (job) => this.#withRun(job, step)),
           "JobLost",
           () => Effect.succeedNone
         ),
@@ -413,7 +413,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
     return this.#observer.observe(
       observedOf(job),
-      () => withTimeLimit(withoutPromise("handler", handler(job.value, this.#runOf(job))), job.id, job.timeoutMillis),
+      () =>
+        this.#withRun(job, (run) =>
+          withTimeLimit(withoutPromise("handler", handler(job.value, run)), job.id, job.timeoutMillis)
+        ),
       () => job.isPostponed
     )
   }
@@ -431,11 +434,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
     Effect.flatMap(Effect.andThen(this.#onlyOutside, Batches.make(this.#observer, handler, options)), (batches) => {
       const inBatch = (job: ActiveJob<A>) => () =>
-        batches.run(
-          job.value,
-          this.#runOf(job),
-          (millis) => patiently(this.#base.store, this.#recheck(job, millis)),
-          job.timeoutMillis
+        this.#withRun(job, (run) =>
+          batches.run(
+            job.value,
+            run,
+            (millis) => patiently(this.#base.store, this.#recheck(job, millis)),
+            job.timeoutMillis
+          )
         )
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
@@ -501,8 +506,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     )
   }
 
-  #runOf(job: ActiveJob<A>): JobTypes.Run<B, any, any> {
-    return runOf(this.#queue, this.#settings.checkpoint, job, (result: B) => this.#complete(job, result, true))
+  #withRun<C, E, R2>(job: ActiveJob<A>, use: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
+    const complete = (result: B) => this.#complete(job, result, true)
+    return Effect.flatMap(this.#base.store, (store) =>
+      use(runOf(this.#queue, store, this.#settings.checkpoint, job, complete))
+    )
   }
 
   /**

@@ -56,7 +56,7 @@ interface ComputedView<A> extends QueryResult<A> {
 }
 
 /**
- * A local copy that follows the store.
+ * A local copy that follows the store in which it was made, wherever it is used.
  *
  * - Errors: those of the effect that it was made of.
  */
@@ -117,7 +117,8 @@ export const make = <A, R, Id = Store>(
   const maxAgeMillis = millisOption("maxAge of a view", options?.maxAge ?? defaultMaxAgeMillis)
   return Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>
-    const { engine }: StoreShape = yield* store
+    const shape: StoreShape = yield* store
+    const { engine } = shape
     // Opens when a confirmation finds that the store has changed, although the stream of changes has not reported that.
     const missed = Latch.makeUnsafe()
     const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
@@ -166,7 +167,7 @@ export const make = <A, R, Id = Store>(
     const getInTransaction = transact(get, store, {})
     // Inside a transaction, run `read` there if the copy can't be used.
     const getAnywhere = Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get))
-    return { ref, get: getAnywhere, "~current": current }
+    return { ref, get: Effect.provideService(getAnywhere, store, shape), "~current": current }
   })
 }
 

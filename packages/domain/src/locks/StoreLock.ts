@@ -175,15 +175,19 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   }
 
   private hold(take: (restore: Restore) => Effect.Effect<HeldLock<Id>, Failure, Id>): Lock.Lock<P, Id>["scoped"] {
-    return Effect.map(
+    return Effect.zipWith(
+      this.store,
       holdInScope(take, (held) => held.release),
-      (held): Lock.Held<P, Id> => {
+      (store, held): Lock.Held<P, Id> => {
         const mutex = Semaphore.makeUnsafe(1)
         const change = (how: "upgrade" | "downgrade") => (claims: Lock.Claims<P>) =>
           mutex.withPermit(
             withNodes(
               () => this.nodesOf(claims),
-              (nodes) => Effect.flatMap(onlyOutside(`The ${how} of a lock`), () => held[how](nodes))
+              (nodes) =>
+                Effect.flatMap(onlyOutside(`The ${how} of a lock`), () =>
+                  Effect.provideService(held[how](nodes), this.store, store)
+                )
             )
           )
         return {

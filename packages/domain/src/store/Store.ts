@@ -93,7 +93,7 @@ export interface StoreStatics<Id> {
   }
   /**
    * A store in memory, for everything below one `Effect.provide`. Its data is lost when that ends. The next one begins
-   * with an empty store.
+   * with an empty store. Each named store has data of its own. For a second default store, use `Layer.fresh`.
    *
    * - Cost: all data is in the heap of this process.
    */
@@ -156,7 +156,7 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
       Layer.isLayer(first)
         ? layerFor(key(), first as Layer.Layer<Backend>, options)
         : layerOnContext(key(), first as StoreOptions),
-    layerMemory: Layer.suspend(() => layerFor(key(), memory)),
+    layerMemory: Layer.suspend(() => layerFor(key(), memoryOf(key()))),
     outcome: (id) => use((engine) => engine.outcome(id)),
     changes: (options) =>
       Stream.unwrap(
@@ -252,7 +252,13 @@ export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/def
     }
 }
 
-const memory = sharedByCopies("memoryLayer", () => MemoryBackend.layer())
+/** The backend of `layerMemory`, by the key of its store. With one for all, named stores would share their data. */
+const memories = sharedByCopies("memoryLayers", () => new Map<string, Layer.Layer<Backend>>())
+
+const memoryOf = ({ key }: StoreKey<any>): Layer.Layer<Backend> => {
+  if (!memories.has(key)) memories.set(key, MemoryBackend.layer())
+  return memories.get(key)!
+}
 
 const readAll = (readable: unknown): Effect.Effect<unknown, StoreError, any> => {
   if (Effect.isEffect(readable)) return readable as Effect.Effect<unknown, StoreError, any>

@@ -24,6 +24,9 @@ export type { Builder, Conflict, Policy } from "./kernel/TransactOptions.ts"
  * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.modify`. Provide
  * it to a program, to a part of one, or to the Layer of a store. The program's comes first.
  *
+ * On the Layer of a store, it holds for all users of that store, because Effect builds that Layer once. If a program uses
+ * the Layer in several places, only the first one counts. So provide the policy where you define the store's Layer.
+ *
  * A Layer can't add an error to their types. So when this policy ends, a transaction fails with `StoreError`: the reason
  * is `Unavailable`, and its `cause` is `RetriesExhausted`. Heartbeats and the store's other background work ignore it.
  */

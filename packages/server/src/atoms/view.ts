@@ -13,8 +13,8 @@ import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
-import * as Live from "../Live.ts"
+import { currentRemote, type Remote } from "../client/Remote.ts"
+import type * as Live from "../Live.ts"
 
 type Update = (result: any, payload: unknown) => any
 
@@ -76,7 +76,7 @@ const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"]
       if (built.waiting || built._tag === "Initial") return AsyncResult.initial(true)
       if (built._tag === "Failure") return AsyncResult.failure(built.cause)
       const context = built.value
-      const client = Effect.map(Live.client, (live): Client => ({
+      const client = Effect.map(currentRemote, ({ live }): Client => ({
         context,
         live,
         pending: new Set(),

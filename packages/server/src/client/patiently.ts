@@ -6,18 +6,25 @@
 import * as Effect from "effect/Effect"
 import { asPatient } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
-import { currentRemote, type Remote, unlessTooMany } from "./Remote.ts"
+import type { OwnConnection } from "./ownConnection.ts"
+import { type Remote, unlessTooMany } from "./Remote.ts"
 
 /** Begins a wait. Repeats its call after each transient error, unless `maxCalls` refuses the first one. */
-export const beginWait = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R | Remote> =>
-  Effect.flatMap(currentRemote, ({ outages }) => outages.retry(asPatient(call), unlessTooMany))
+export const beginWait = <A, E, R>(
+  connection: OwnConnection,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R | Remote> =>
+  Effect.flatMap(connection, ({ outages }) => outages.retry(asPatient(call), unlessTooMany))
 
 /** Makes a later call of a wait or of a handler. Repeats it after each transient error. */
-export const patiently = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R | Remote> =>
-  Effect.flatMap(currentRemote, ({ outages }) => outages.retry(asPatient(call)))
+export const patiently = <A, E, R>(
+  connection: OwnConnection,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R | Remote> =>
+  Effect.flatMap(connection, ({ outages }) => outages.retry(asPatient(call)))
 
 /** Returns the function for the steps of one stream. Only its first step is a new wait. */
 export const stepsOfStream = (): typeof patiently => {
   let steps = 0
-  return (call) => Effect.suspend(() => (steps++ === 0 ? beginWait(call) : patiently(call)))
+  return (connection, call) => Effect.suspend(() => (steps++ === 0 ? beginWait : patiently)(connection, call))
 }

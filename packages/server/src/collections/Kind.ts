@@ -20,6 +20,8 @@ import { Description } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Resume } from "../client/calls/resume.ts"
+import type { OwnConnection } from "../client/ownConnection.ts"
+import type { Origin } from "../client/records.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import type { Mode } from "../protocol/calls/Mode.ts"
@@ -198,6 +200,8 @@ export interface Stub<T> {
   readonly name: string
   /** The key of its store. */
   readonly store: string | undefined
+  /** The connection that `send` and `listen` use. */
+  readonly connection: OwnConnection
   /** Calls an operation with one result. The times of `options` join the payload, in milliseconds. */
   readonly send: <N extends NamesOf<T, { readonly mode: Call<any, any, any>["mode"] }>>(
     operation: N,
@@ -237,8 +241,8 @@ export interface Member {
    * Describes the member's Schemas, so that a server can compare them with a client's. Only for a function or a query.
    */
   readonly signature?: (() => Signature) | undefined
-  /** Makes the handle of a client. `tag` is the name of the member in the record. */
-  readonly client: (stub: Stub<any>, tag: string) => unknown
+  /** Makes the handle of a client. */
+  readonly client: (stub: Stub<any>, origin: Origin) => unknown
 }
 
 /** Describes a member to a client, which does not have the real handle `H`. `Api.ts` makes declarations. */
@@ -247,6 +251,7 @@ export interface Declaration<out H, out O> {
   /** The options of the declaration, as they were given. Pass them to the function that makes the real handle. */
   readonly options: O
   readonly "~member": Member
+  /** Only a type, except in the declarations of `Api.of`. */
   readonly "~handle"?: H
 }
 

@@ -147,7 +147,7 @@ const docHandle = (stub: Stub<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<
     get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
-      retryUntilWritten(name, get, (before) =>
+      retryUntilWritten(stub, get, (before) =>
         Effect.flatMap(parts.fromJson(keys, before), (old) => sent(f(old))).pipe(
           Effect.flatMap((next) => send("replace", { ...next, before, known: parts.fieldsOf(keys).known }))
         )

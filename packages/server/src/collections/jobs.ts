@@ -42,7 +42,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
 import { beginWait } from "../client/patiently.ts"
-import { currentRemote, Remote } from "../client/Remote.ts"
+import type { OwnConnection } from "../client/ownConnection.ts"
+import type { Remote } from "../client/Remote.ts"
 import { Name } from "../protocol/calls/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -261,27 +262,29 @@ const inBatch =
       item.timeoutMillis
     )
 
-const leaseCalls = <A, B>(send: Stub<JobsTable<A, B>>["send"]): Omit<HandlerCalls<Taken<A>, B>, "store"> => ({
+const leaseCalls = <A, B>(
+  send: Stub<JobsTable<A, B>>["send"]
+): Omit<HandlerCalls<Taken<A>, B>, "connection" | "store"> => ({
   take: (id) => send("lease", { id }),
   end: (id, end) => send("end", { id, end }),
   acknowledge: (id, result) => send("acknowledge", { id, result })
 })
 
 /** What a worker needs of its connection. */
-const ofConnection = {
-  outages: /* @__PURE__ */ Effect.map(currentRemote, ({ outages }) => outages),
-  isClosing: /* @__PURE__ */ Effect.map(Remote, ({ outages }) => outages.owner.isClosed())
-}
+const ofConnection = (connection: OwnConnection) => ({
+  outages: Effect.map(connection, ({ outages }) => outages),
+  isClosing: Effect.match(connection, { onFailure: () => false, onSuccess: ({ outages }) => outages.owner.isClosed() })
+})
 
 const workersOf = <A, B>(
-  { name, send, store }: Stub<JobsTable<A, B>>,
+  { connection, name, send, store }: Stub<JobsTable<A, B>>,
   { checkpoint = Dropped, error }: CollectionSchemas
 ): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
   const label = `Job queue ${JSON.stringify(name)}`
   const isTyped = error && Schema.is(error)
   const { known } = new KnownFields(checkpoint)
   const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
-    { store, isTyped, ...leaseCalls<A, B>(send) },
+    { connection, store, isTyped, ...leaseCalls<A, B>(send) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
   const observer = new RunObserver(name)
@@ -317,7 +320,7 @@ const workersOf = <A, B>(
     runWorker({
       label,
       options,
-      ...ofConnection,
+      ...ofConnection(connection),
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>
@@ -341,15 +344,15 @@ const workersOf = <A, B>(
 }
 
 const jobsHandle = <A, B>(
-  { listen, name, send, store }: Stub<JobsTable<A, B>>,
+  { connection, listen, name, send, store }: Stub<JobsTable<A, B>>,
   schemas: CollectionSchemas
 ): RemoteJobs<A, B> => ({
-  ...workersOf({ listen, name, send, store }, schemas),
+  ...workersOf({ connection, listen, name, send, store }, schemas),
   ...controlsHandle(send),
   name,
   ...addingHandle<A, B>(name, send),
   ...bulkHandle<A>(send),
-  awaitResult: (id) => beginWait(send("awaitResult", { id })),
+  awaitResult: (id) => beginWait(connection, send("awaitResult", { id })),
   get: (id) => send("get", { id }),
   list: (given, { after, limit } = {}) => {
     const list = (filter: State | Criteria) => send("list", { filter, after, limit })

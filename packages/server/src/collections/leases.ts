@@ -33,8 +33,9 @@ import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
 import { steadyMillis } from "../client/callTimeouts.ts"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
+import { over, type OwnConnection } from "../client/ownConnection.ts"
 import { beginWait, patiently } from "../client/patiently.ts"
-import { Remote, currentRemote } from "../client/Remote.ts"
+import type { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
 import { isOfUnreadableResult } from "../protocol/protocolError.ts"
@@ -153,6 +154,7 @@ const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
 
 /** The calls of a member that leases its items. */
 export interface LeaseCalls<A, B> {
+  readonly connection: OwnConnection
   /** Key of the member's store. */
   readonly store: string | undefined
   /** Waits for an item. `None`: the request has ended without one. */
@@ -199,9 +201,8 @@ const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean 
  */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
   Effect.gen(function* () {
-    const remote = yield* currentRemote
+    const remote = yield* calls.connection
     const worker = yield* Owner
-    const provided = <C>(call: Calling<C>) => Effect.provideService(call, Remote, remote)
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
@@ -220,7 +221,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             }
           )
           const settled = session.settle(
-            Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
+            Effect.tap(over(remote, sent), () => Effect.sync(() => session.requests.release(id))),
             (error) => hasCode(error, "Dropped") || (how._tag === "Cancelled" && holdsNothing(error, refusal))
           )
           return Effect.map(session.withinGrace(settled), () => {
@@ -234,15 +235,16 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       // If the machine has slept while the response was waiting, the lease may be over. So in that case ask again with
       // the same id. The server returns the item only if it is still ours.
       const take = Effect.filterOrElse(
-        beginWait(calls.take(id)),
+        beginWait(calls.connection, calls.take(id)),
         () => !session.mayBeOver(),
-        () => patiently(calls.take(id))
+        () => patiently(calls.connection, calls.take(id))
       )
       const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
-        const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
+        const call = <C>(call: Calling<C>, ifLost: C) =>
+          orIfLost(session.run(over(remote, patiently(calls.connection, call))), ifLost)
         return { item: taken.value.value, id, session, call, end }
       }
       // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
@@ -251,7 +253,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.
-    beginWait
+    (self) => beginWait(calls.connection, self)
   )
 
 /** How long a taker leaves an item that it can't read to others, and the least time between two warnings about that. */
@@ -303,7 +305,7 @@ type Outcome = "acknowledged" | "removed" | "lost"
  * effect, and no server can tell that any more.
  */
 const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, session }: Lease<A, B>, result: B): Calling<Outcome> =>
-  Effect.flatMap(currentRemote, ({ outages }) => {
+  Effect.flatMap(calls.connection, ({ outages }) => {
     if (session.isLost()) return Effect.succeed("lost")
     let unknown: StoreError | undefined
     // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt the

@@ -130,7 +130,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
         ? send("compareAndSet", { key, expected: "empty", value: next.value }, options)
         : send("replace", { key, version, value: next.value, known }, options)
     }
-    return Effect.map(retryUntilWritten(name, getVersioned(key), write, key), valueOf)
+    return Effect.map(retryUntilWritten(stub, getVersioned(key), write, key), valueOf)
   }
   return {
     ...reads,

@@ -7,6 +7,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
+import { identityOf, type RecordIdentity } from "../client/records.ts"
 import { writes } from "../protocol/calls/Mode.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
@@ -19,6 +20,7 @@ import { checkedPayload } from "./sentFields.ts"
 import { signatureMembers } from "./signatureTable.ts"
 
 export interface Plan {
+  readonly record: RecordIdentity
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
   /**
@@ -68,7 +70,12 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
       rpcOf(`${tag}.${name}`, tag in collections, signature !== undefined, operation)
     )
   )
-  const plan = { members, served, group: RpcGroup.make(...rpcs) }
+  const record = identityOf(
+    // A declaration of `Api.of` stands for its real handle.
+    new Map(Object.entries(collections).map(([tag, handle]) => [tag, handle["~handle"] ?? handle])),
+    members.map(([tag, { name, store }]) => JSON.stringify([tag, name, store?.key]))
+  )
+  const plan = { record, members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)
   return plan
 }

@@ -13,7 +13,9 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/live/LiveTypes.ts"
 import { withUnchangedParts } from "../client/live/unchanged.ts"
-import { currentRemote, type Remote } from "../client/Remote.ts"
+import type { OwnConnection } from "../client/ownConnection.ts"
+import type { Origin } from "../client/records.ts"
+import type { Remote } from "../client/Remote.ts"
 import { outdated, signatureOf } from "../protocol/calls/signatures.ts"
 import { valueMark } from "../protocol/live/liveFrames.ts"
 import { failuresOf, ServerDefect } from "../protocol/protocolError.ts"
@@ -37,6 +39,7 @@ export interface Query<in P, out A, out E, out R> {
 export interface RemoteQuery<in P, out A, out E> extends Query<P, A, E, Remote> {
   /** Returns a description of the query with this payload, by which `Live.client` subscribes to it. Pure. */
   readonly with: (payload: P) => LiveQuery<A, E>
+  readonly "~connection": OwnConnection
 }
 
 /** A query as the server has it, which runs directly on its store. */
@@ -61,7 +64,7 @@ const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCo
  * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
  * The first character of a result's text tells a value from an error.
  */
-const liveQueriesOf = <P, A, E>(tag: string, { error, name, payload, store, success }: Declaration) => {
+const liveQueriesOf = <P, A, E>({ record, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
   const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
@@ -80,20 +83,21 @@ const liveQueriesOf = <P, A, E>(tag: string, { error, name, payload, store, succ
     const encoded = encode(args)
     const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
     const refusal = Exit.isSuccess(encoded) ? undefined : Exit.fail(invalidInput(`${tag}.live was not sent: ${text}`))
-    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, payload: text, refusal, decode } }
+    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, record, payload: text, refusal, decode } }
   }
 }
 
 const queryHandle = <P, A, E>(
-  { send }: Stub<QueryTable<P, A, E>>,
-  tag: string,
+  { connection, send }: Stub<QueryTable<P, A, E>>,
+  origin: Origin,
   declaration: Declaration
 ): RemoteQuery<P, A, E> => {
-  const liveQuery = liveQueriesOf<P, A, E>(tag, declaration)
+  const liveQuery = liveQueriesOf<P, A, E>(origin, declaration)
   return Object.assign((args: P) => send("call", { args }), {
     with: liveQuery,
+    "~connection": connection,
     live: (args: P) =>
-      Stream.unwrap(Effect.map(currentRemote, ({ follow }) => follow(liveQuery(args)))).pipe(
+      Stream.unwrap(Effect.map(connection, ({ follow }) => follow(liveQuery(args)))).pipe(
         // The server only drops a result whose text is unchanged. The Schema may count more results as equal.
         Stream.changesWith(Schema.toEquivalence(wire<A>(declaration.success)))
       )
@@ -116,7 +120,7 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   table: { ...queryTable(local!, declaration), compare: compareCall() },
   signature: signatureOf("query", declaration),
   query: local?.["~serverQuery"] ?? { ...declaration, body: () => Effect.never },
-  client: (stub, tag) => queryHandle(stub, tag, declaration)
+  client: (stub, origin) => queryHandle(stub, origin, declaration)
 })
 
 export const queryKind = /* @__PURE__ */ kind<QueryKind>((local: AnyQuery) =>

@@ -17,6 +17,7 @@ import type { Delivery, DQueue } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
 import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
@@ -105,19 +106,21 @@ type QueueTable<A> = ReturnType<typeof queueTable<A>>
  * `begin` wraps the first attempt, to retry it in an outage.
  */
 const untilDone = <A>(
+  connection: OwnConnection,
   attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
   ready: Effect.Effect<void, StoreError, Remote>,
   begin?: typeof beginWait
 ): Effect.Effect<A, StoreError, Remote> =>
   Effect.gen(function* () {
-    let done = yield* begin?.(attempt) ?? attempt
-    while (Option.isNone(done)) done = yield* patiently(Effect.andThen(ready, attempt))
+    let done = yield* begin?.(connection, attempt) ?? attempt
+    while (Option.isNone(done)) done = yield* patiently(connection, Effect.andThen(ready, attempt))
     return done.value
   })
 
-const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
+const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
   const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
     {
+      connection,
       store,
       take: (id) => send("lease", { id }),
       end: (id, end) => send("end", { id, end }),
@@ -143,6 +146,7 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
   }
   const takeBetween = (min: number, max: number, begin = min === 0 ? undefined : beginWait) =>
     untilDone(
+      connection,
       orFewer(min, max, (max) => send("takeBetween", { min, max })),
       send("takeBetweenReady", { min, max }),
       begin
@@ -151,12 +155,13 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
   return {
     name,
     offer: (value, options?: PriorityOptions) =>
-      untilDone(send("offer", { value, priority: options?.priority }, options), send("offerReady", {})),
+      untilDone(connection, send("offer", { value, priority: options?.priority }, options), send("offerReady", {})),
     offerIfRoom: (value, options?: PriorityOptions) =>
       send("offerIfRoom", { value, priority: options?.priority }, options),
     offerAll: (given, options) => {
       const values = Array.fromIterable(given)
       return untilDone(
+        connection,
         send("offerAll", { values, priority: options?.priority }, options),
         send("offerAllReady", { values })
       )

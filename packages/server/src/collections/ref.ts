@@ -43,10 +43,15 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
 
 type RefTable<A> = ReturnType<typeof refTable<A>>
 
-const refHandle = <A>({ listen, name, send }: Stub<RefTable<A>>, { known }: KnownFields): DRef<A, Remote> => {
+const refHandle = <A>(
+  { connection, listen, name, send }: Stub<RefTable<A>>,
+  { known }: KnownFields
+): DRef<A, Remote> => {
   const modify = <B>(f: (value: A) => readonly [B, A]) => {
     const read = Effect.map(send("getVersioned", {}), ({ value, version }) => [...f(value), version] as const)
-    const written = retryUntilWritten(name, read, ([, value, version]) => send("replace", { version, value, known }))
+    const written = retryUntilWritten({ connection, name }, read, ([, value, version]) =>
+      send("replace", { version, value, known })
+    )
     return Effect.map(written, ([result]) => result)
   }
   return {

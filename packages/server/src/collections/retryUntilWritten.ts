@@ -14,7 +14,9 @@ import * as Random from "effect/Random"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { isOutage, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { Remote, type RemoteShape } from "../client/Remote.ts"
+import type { OwnConnection } from "../client/ownConnection.ts"
+import type { Remote, RemoteShape } from "../client/Remote.ts"
+import type { Stub } from "./Kind.ts"
 
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000
@@ -30,9 +32,9 @@ const queues = sharedByCopies(
 )
 
 /** Runs an update after the earlier ones of this connection with the same key. */
-const oneAtATime = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
+const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
   Effect.acquireUseRelease(
-    Effect.map(Remote, (remote) => {
+    Effect.map(connection, (remote) => {
       const all = queues.get(remote) ?? MutableHashMap.empty()
       queues.set(remote, all)
       const queue = Option.getOrElse(MutableHashMap.get(all, key), () => new Set<Latch.Latch>())
@@ -58,12 +60,13 @@ const oneAtATime = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote
  * it updates.
  */
 export const retryUntilWritten = <A>(
-  name: string,
+  { connection, name }: Pick<Stub<never>, "connection" | "name">,
   read: Effect.Effect<A, StoreError, Remote>,
   write: (seen: A) => Effect.Effect<boolean, StoreError, Remote>,
   key?: unknown
 ): Effect.Effect<A, StoreError, Remote> =>
   oneAtATime(
+    connection,
     [name, key],
     Effect.gen(function* () {
       for (let i = 0; i < maxSwapAttempts; i++) {

@@ -80,12 +80,12 @@ type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Eff
 
 /** Makes the client's handle. `hasLease`: the payload has a `JobLease`, so the caller is the handler of a job. */
 const functionHandle =
-  <P, A, E>({ send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
+  <P, A, E>({ connection, send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
   (args, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // The call is retried under overload. Otherwise the handler of the job would fail, and its work would be done
     // again. The retries can't go on for ever, because the handler ends with its lease.
-    return hasLease ? patiently(call) : call
+    return hasLease ? patiently(connection, call) : call
   }
 
 export interface FunctionKind extends KindTypes {

@@ -44,7 +44,7 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
 type StructTable<A extends object> = ReturnType<typeof structTable<A>>
 
 const structHandle = <A extends object>(
-  { listen, name, send }: Stub<StructTable<A>>,
+  { connection, listen, name, send }: Stub<StructTable<A>>,
   schemas: Schema.Struct.Fields
 ): DStruct<A, Remote> => {
   const names = Object.keys(schemas)
@@ -68,7 +68,7 @@ const structHandle = <A extends object>(
     patch,
     modifyField: (field, f) =>
       retryUntilWritten(
-        name,
+        { connection, name },
         getField(field),
         (old) => send("patchIf", { expected: partWith<A>(field, old), fields: partWith<A>(field, f(old)), known }),
         field

@@ -1,6 +1,6 @@
 /**
  * Makes the handles and the connection of a client, from the plan of a record (`plan.ts`). A handle calls the
- * operations of its table through a *stub*, which turns each of them into a call over the connection, `Remote`.
+ * operations of its table through a *stub*, which turns each of them into a call over the connection of its record.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -11,7 +11,8 @@ import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { fixedPayload } from "../client/calls/fixedPayload.ts"
-import { currentRemote, isTooLong, make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
+import { type OwnConnection, ownConnection, servicesOf } from "../client/ownConnection.ts"
+import { isTooLong, make as makeRemote, type Remote, type RemoteOptions } from "../client/Remote.ts"
 import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/store/readChunks.ts"
 import type { Stub, Member } from "./Kind.ts"
@@ -31,29 +32,37 @@ const withTimes = (payload: object, { delay, timeToLive }: OfferOptions): Effect
 
 const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
 
-const remotely = (tag: string, payload: unknown) => {
-  const called = Effect.flatMap(currentRemote, ({ call }) => call(tag, payload))
+const remotely = (connection: OwnConnection, tag: string, payload: unknown) => {
+  const called = Effect.flatMap(connection, ({ call }) => call(tag, payload))
   return Effect.catchIf(called, isServerDefect, Effect.die)
 }
 
 /** Returns the stub of a member whose calls are tagged `tag.operation`. */
-const stubOf = (tag: string, { name, store, table }: Member, call: typeof remotely): Stub<any> => ({
+const stubOf = (
+  tag: string,
+  { name, store, table }: Member,
+  connection: OwnConnection,
+  call: typeof remotely
+): Stub<any> => ({
   name,
   store: store?.key,
+  connection,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
     const twin = inChunks(operation)
-    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => call(label, all))
-    const called = call(label, payload)
+    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => call(connection, label, all))
+    const called = call(connection, label, payload)
     if (!(twin in table)) return called
     // The result may be too long for one message. An operation that reads a list has a *twin* for that case, which
     // sends the list in chunks (`listChunks.ts`).
-    return Effect.catchIf(called, isTooLong, () => Effect.map(call(`${tag}.${twin}`, payload), (all) => all.flat()))
+    return Effect.catchIf(called, isTooLong, () =>
+      Effect.map(call(connection, `${tag}.${twin}`, payload), (all) => all.flat())
+    )
   },
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
-    const parts = Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+    const parts = Stream.unwrap(Effect.map(connection, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
     // The first element of a stream that begins "now" is its start position. From then on it misses no change, which
     // `reportListening` tells whoever waits for that.
     const reporting = Stream.onFirst(parts, () => reportListening)
@@ -61,25 +70,29 @@ const stubOf = (tag: string, { name, store, table }: Member, call: typeof remote
   }
 })
 
-export const handlesOf = ({ members }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
-  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(stubOf(tag, member, call), tag)]))
+export const handlesOf = ({ members, record }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
+  Object.fromEntries(
+    members.map(([tag, member]) => {
+      const origin = { record, tag }
+      return [tag, member.client(stubOf(tag, member, ownConnection(origin), call), origin)]
+    })
+  )
 
 /**
  * Like `handlesOf`, but these handles capture a payload when they are called, not when their effect runs. An atom may
  * have to wait for a connection before it runs the effect, and the caller may change the payload meanwhile.
  */
 export const eagerHandlesOf = (plan: Plan) =>
-  handlesOf(plan, (tag, payload) => remotely(tag, fixedPayload(plan.group, tag, payload)))
+  handlesOf(plan, (connection, tag, payload) => remotely(connection, tag, fixedPayload(plan.group, tag, payload)))
 
 /** Makes the connection of a client, with a route for each RPC that says how to order and retry its calls. */
 export const layerRemoteOf = (
   plan: () => Plan,
   options: RemoteOptions | undefined
 ): Layer.Layer<Remote, never, RpcClient.Protocol> =>
-  Layer.effect(
-    Remote,
+  Layer.effectContext(
     Effect.suspend(() => {
-      const { group, served } = plan()
+      const { group, record, served } = plan()
       const routes = served.flatMap(([tag, { name, signature, store, table }]) =>
         Object.entries(table).map(([operation, { isUpkeep = false, mode, runs }]) => {
           const isTransaction = store !== undefined && runs === undefined
@@ -95,6 +108,6 @@ export const layerRemoteOf = (
           return [`${tag}.${operation}`, route] as const
         })
       )
-      return makeRemote(group, new Map(routes), options)
+      return Effect.map(makeRemote(record, group, new Map(routes), options), servicesOf)
     })
   )

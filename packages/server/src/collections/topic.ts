@@ -5,7 +5,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
-import { currentRemote, type Remote } from "../client/Remote.ts"
+import type { Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
@@ -87,16 +87,16 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
-const topicHandle = <A>({ listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
+const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
   const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
   const subscription = (name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
-      Effect.flatMap(beginWait(send("next", { name })), (message) =>
+      Effect.flatMap(beginWait(connection, send("next", { name })), (message) =>
         Effect.tap(
           Effect.suspend(() => withoutPromise("handler", handler(message))),
           // Idempotent, so it is also repeated after `CommitUnknown`.
-          Effect.flatMap(currentRemote, ({ outages }) =>
+          Effect.flatMap(connection, ({ outages }) =>
             outages.retry(send("done", { name, position: message.position, hasMissed: message.hasMissed }), isOutage)
           )
         )

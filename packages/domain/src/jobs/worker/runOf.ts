@@ -7,6 +7,7 @@
 import * as Effect from "effect/Effect"
 import { millisOf } from "../../backend/input/durations.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
@@ -25,19 +26,24 @@ const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
   return new JobLost({ id, message })
 }
 
-/** `complete` completes the job, and returns `false` if the job no longer belongs to this run. */
+/**
+ * `store` has the job. The run keeps it, because its handler may provide another one, such as a tenant's. `complete`
+ * completes the job, and returns `false` if the job no longer belongs to this run.
+ */
 export const runOf = <A, B>(
   { base, cells }: JobQueue<A>,
+  store: StoreShape,
   checkpoints: Outputs<any> | undefined,
   job: ActiveJob<A>,
   complete: (result: B) => Effect.Effect<boolean, StoreError, any>
 ): Run<B, any, any> => {
+  const inOwnStore = <C>(call: Effect.Effect<C, StoreError, any>) =>
+    Effect.provideService(patiently(base.store, call), base.store, store)
   const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
     Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(cells.name, job))))
   const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
     Effect.flatten(
-      patiently(
-        base.store,
+      inOwnStore(
         base.operation(label, (tx): Effect.Effect<C, JobLost> => {
           const stored = cells.jobWithKey(tx, job.key)
           // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
@@ -58,7 +64,7 @@ export const runOf = <A, B>(
     attempts: attemptsOf(job.record),
     scheduledMillis: job.record.scheduled,
     complete: (...[result]: ReadonlyArray<unknown>) =>
-      failIfLost(Effect.map(patiently(base.store, complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
+      failIfLost(Effect.map(inOwnStore(complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
     check: whileOurs("check", () => {}),
     checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
     saveCheckpoint: (given) =>

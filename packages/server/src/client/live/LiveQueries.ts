@@ -7,7 +7,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
@@ -16,6 +16,7 @@ import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
 import type { Client } from "../calls/calls.ts"
 import type { Headers } from "../calls/connection.ts"
 import { notAnswered } from "../calls/retry.ts"
+import { belongsTo, ofOtherConnection, type RecordIdentity } from "../records.ts"
 import type { Servers } from "../Servers.ts"
 import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
 import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
@@ -37,9 +38,18 @@ const tooManyMutations = (max: number): StoreError =>
     { limit: "maxPendingMutations", max }
   )
 
-const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["connection"]): Snapshot => {
-  const exitOf = <A, E>({ key, "~request": { refusal } }: LiveQuery<A, E>, mayBeOld: boolean) => {
-    const shown = results.get(key)
+/** Returns the failure of a query that the connection of `record` never sends. */
+const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, record: RecordIdentity) =>
+  belongsTo(request, record) ? request.refusal : Exit.fail(ofOtherConnection(request, record))
+
+const snapshotOf = (
+  record: RecordIdentity,
+  results: ReadonlyMap<string, Shown>,
+  connection: Snapshot["connection"]
+): Snapshot => {
+  const exitOf = <A, E>(query: LiveQuery<A, E>, mayBeOld: boolean) => {
+    const refusal = refusalOf(query, record)
+    const shown = results.get(query.key)
     // The cast is safe, because a query with the same key has decoded this result.
     return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
   }
@@ -53,6 +63,7 @@ const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["c
 const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
+  private readonly record: RecordIdentity
   private readonly client: Client
   private readonly servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
@@ -67,12 +78,19 @@ export class LiveQueries implements LiveClient {
   private isClosed = false
   private interruption: ReturnType<Servers["interruption"]>
 
-  constructor(client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
+  constructor(
+    record: RecordIdentity,
+    client: Client,
+    servers: Servers,
+    isOneServer: boolean,
+    maxPendingMutations: number
+  ) {
     this.maxPendingMutations = maxPendingMutations
+    this.record = record
     this.client = client
     this.servers = servers
     this.isOneServer = isOneServer
-    this.latestSnapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
+    this.latestSnapshot = snapshotOf(record, new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.onConnection)
     servers.onDisconnect.add(this.onConnection)
     servers.onStoreNotice.add(this.showConnection)
@@ -91,8 +109,8 @@ export class LiveQueries implements LiveClient {
   readonly snapshot = (): Snapshot => this.latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
-    const { refusal, store } = query["~request"]
-    return refusal === undefined && !this.isClosed ? this.feedOf(store).subscribe(query) : () => {}
+    if (this.isClosed || refusalOf(query, this.record) !== undefined) return () => {}
+    return this.feedOf(query["~request"].store).subscribe(query)
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
@@ -259,7 +277,7 @@ export class LiveQueries implements LiveClient {
     const results = new Map<string, Shown>()
     for (const feed of this.feeds.values()) feed.addResults(results, this.results)
     this.results = results
-    const snapshot = (this.latestSnapshot = snapshotOf(results, this.connection()))
+    const snapshot = (this.latestSnapshot = snapshotOf(this.record, results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
     // A listener may cause another `publish`, which tells all listeners of a newer snapshot. The remaining ones must

@@ -5,6 +5,7 @@
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { RecordIdentity } from "../records.ts"
 
 /** A query with its payload, as `remote.leaders.with({ limit: 10 })` makes it. */
 export interface LiveQuery<out A, out E> {
@@ -14,6 +15,7 @@ export interface LiveQuery<out A, out E> {
     /** The key of its store. */
     readonly store: string
     readonly tag: string
+    readonly record: RecordIdentity
     /** JSON. */
     readonly payload: string
     /** Set if the payload does not fit its Schema. The query is then never sent. */

@@ -31,8 +31,9 @@ import { typeId } from "@weft/domain/core/typeId"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { ClientSession } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
+import { over, type OwnConnection } from "../../client/ownConnection.ts"
 import { beginWait } from "../../client/patiently.ts"
-import { Remote, type RemoteShape, currentRemote } from "../../client/Remote.ts"
+import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import type { FenceName } from "../../protocol/calls/sessionHeaders.ts"
 import type { Grant, LockRequest } from "./fields.ts"
@@ -44,6 +45,7 @@ export type Failure = Lock.LockError | StoreError
  * Something in a store at which requests wait in line: a lock tree, a lock with modes, or a barrier. It is no `DQueue`.
  */
 export interface Queue {
+  readonly connection: OwnConnection
   /** Key of the store's service. */
   readonly store: string
   readonly kind: FenceName["kind"]
@@ -84,9 +86,7 @@ const maxSessions = 3
 
 /** Ends a request in the background. */
 const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fiber.Fiber<unknown, unknown> =>
-  session.settle(
-    Effect.map(Effect.provideService(release({ kind, id }), Remote, remote), () => session.requests.release(id))
-  )
+  session.settle(Effect.map(over(remote, release({ kind, id })), () => session.requests.release(id)))
 
 /** The releases of each connection that have no response yet. */
 const releasing = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
@@ -104,8 +104,11 @@ export const release = (queue: Queue, requester: Requester): Effect.Effect<void>
  * Waits until all earlier releases of this connection are answered, and then makes the call. The call does not depend
  * on the caller's locks.
  */
-export const afterReleases = <A, E>(call: Effect.Effect<A, E, Remote>): Effect.Effect<A, E, Remote> =>
-  Effect.flatMap(Remote, (remote) => {
+export const afterReleases = <A, E>(
+  connection: OwnConnection,
+  call: Effect.Effect<A, E, Remote>
+): Effect.Effect<A, E | StoreError, Remote> =>
+  Effect.flatMap(connection, (remote) => {
     const pending = releasing.get(remote)
     return outsideRemoteLocks(pending?.size ? Effect.andThen(Fiber.awaitAll([...pending]), call) : call)
   })
@@ -125,12 +128,12 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
  * retry. When the time is over, the client asks once more whether the lock is free. Otherwise a request with a limit
  * shorter than a round trip could never get even a free lock.
  */
-const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
-  Effect.timeoutOrElse(beginWait(ask(request)), {
+const askInTime = <A>(connection: OwnConnection, ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
+  Effect.timeoutOrElse(beginWait(connection, ask(request)), {
     duration: deadline.leftMillis,
     orElse: () =>
       Effect.flatMap(
-        Effect.timeoutOption(afterReleases(ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
+        Effect.timeoutOption(afterReleases(connection, ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
         Option.match({
           onNone: () => deadline.failUnanswered,
           onSome: (last) => (Option.isSome(last) ? Effect.succeed(last) : deadline.failWaiting)
@@ -150,7 +153,8 @@ export const request = <A>(
 ): Effect.Effect<Option.Option<readonly [A, Requester]>, Failure, Remote> =>
   Effect.gen(function* () {
     const { deadline, ifFree, restore } = options
-    const remote = yield* currentRemote
+    const { connection } = queue
+    const remote = yield* connection
     const session = yield* remote.session(queue.store)
     const requester = { remote, session, id: session.requests.next() }
     const fields: LockRequest = yield* Effect.withFiber((fiber) =>
@@ -162,10 +166,10 @@ export const request = <A>(
       })
     )
     const asked = ifFree
-      ? afterReleases(ask(fields))
+      ? afterReleases(connection, ask(fields))
       : deadline === undefined
-        ? beginWait(ask(fields))
-        : askInTime(ask, fields, deadline)
+        ? beginWait(connection, ask(fields))
+        : askInTime(connection, ask, fields, deadline)
     const calls = session.run(outsideRemoteLocks(asked))
     const attempt = Effect.onError(restore(deadline?.limitCalls(calls, session.connection.grace) ?? calls), () =>
       session.withinGrace(end(queue, requester))
@@ -188,7 +192,7 @@ export const request = <A>(
           : Effect.fail(lockLost(queue.label, queue.nodes))
       }
     })
-  }).pipe((self) => (isPatient(options) ? beginWait(self) : self))
+  }).pipe((self) => (isPatient(options) ? beginWait(queue.connection, self) : self))
 
 /** A lock that a client holds. */
 export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements RemoteFence {

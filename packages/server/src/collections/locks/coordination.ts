@@ -29,7 +29,7 @@ import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request
 import { beginWait, stepsOfStream } from "../../client/patiently.ts"
 
 /** How the tools of one member call the server. `queue` describes a tool to `RemoteHold.ts`. */
-interface Calls extends Pick<Stub<CoordinationTable>, "send"> {
+interface Calls extends Pick<Stub<CoordinationTable>, "connection" | "send"> {
   readonly queue: (kind: Queue["kind"], label: string) => Queue
 }
 
@@ -39,7 +39,7 @@ interface Calls extends Pick<Stub<CoordinationTable>, "send"> {
  * again, with the answer added (`modeAnswers.ts`).
  */
 const modeLock = <M extends string>(
-  { queue, send }: Calls,
+  { connection, queue, send }: Calls,
   name: string,
   functions: { readonly [K in M]: C.Compatible<M> }
 ): C.ModeLock<M, Remote> => {
@@ -65,10 +65,10 @@ const modeLock = <M extends string>(
       // releases, because a mode may be compatible only while some other mode is held. It must not be granted because
       // of a holder that has released its lock already.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
-      return anyLock(own, (fields) => afterReleases(askWith([answer(functions, free)])(fields)), options)
+      return anyLock(own, (fields) => afterReleases(connection, askWith([answer(functions, free)])(fields)), options)
     },
     // The cast from strings to `M` is safe, because the server refuses a lock that is in use with other modes.
-    status: afterReleases(send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
+    status: afterReleases(connection, send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
   }
 }
 
@@ -88,7 +88,7 @@ const barrier = ({ queue, send }: Calls, name: string, parties: number): C.Barri
   }
 }
 
-const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
+const election = ({ connection, queue, send }: Calls, name: string): C.Election<Remote> => {
   const elections = queue("lock", `lock tree "${electionTree}"`)
   return {
     name,
@@ -103,12 +103,12 @@ const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
             )
         )
       ),
-    leader: afterReleases(send("leader", { name })),
+    leader: afterReleases(connection, send("leader", { name })),
     terms: Stream.suspend(() => {
       const step = stepsOfStream()
       return Stream.unfold(-1, (last: number) =>
         Effect.map(
-          afterReleases(step(send("nextTerm", { name, last }))),
+          afterReleases(connection, step(connection, send("nextTerm", { name, last }))),
           (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const
         )
       )
@@ -117,7 +117,7 @@ const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
 }
 
 const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
-  const { queue, send } = calls
+  const { connection, queue, send } = calls
   const mutexes = queue("lock", `lock tree "${mutexTree}"`)
   const lock = (name: string, isShared: boolean, options?: Lock.RequestOptions) =>
     anyLock(mutexes, (fields) => send("lock", { name, isShared, ...fields }), options)
@@ -133,14 +133,14 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
           (fields) => send("take", { name, permits, weight, ...fields }),
           options
         ),
-      available: afterReleases(send("available", { name, permits }))
+      available: afterReleases(connection, send("available", { name, permits }))
     }),
     modes: (name, modes) => modeLock(calls, name, modes),
     latch: (name, { count }) => ({
       name,
       countDown: (by = 1) => send("countDown", { name, count, by }),
       count: send("count", { name, count: countOption("count", name, count) }),
-      await: beginWait(send("awaitLatch", { name, count })),
+      await: beginWait(connection, send("awaitLatch", { name, count })),
       reset: send("resetLatch", { name, count })
     }),
     barrier: (name, { parties }) => barrier(calls, name, parties),
@@ -198,10 +198,17 @@ export const coordinationMember = (description: CoordinationDescription): Member
     name: tool?.name ?? "coordination",
     store,
     table: coordinationTable(description),
-    client: ({ send }: Stub<CoordinationTable>) => {
+    client: ({ connection, send }: Stub<CoordinationTable>) => {
       const all = coordinationHandle({
+        connection,
         send,
-        queue: (kind, label) => ({ store: store.key, kind, label, release: (payload) => send("release", payload) })
+        queue: (kind, label) => ({
+          connection,
+          store: store.key,
+          kind,
+          label,
+          release: (payload) => send("release", payload)
+        })
       })
       return tool === undefined ? all : toolOf(all, tool)
     }

@@ -21,8 +21,9 @@ import {
 import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import { outsideRemoteLocks } from "../../client/fences.ts"
+import { over } from "../../client/ownConnection.ts"
 import { beginWait } from "../../client/patiently.ts"
-import { Remote } from "../../client/Remote.ts"
+import type { Remote } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import { RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable } from "../../protocol/Wire.ts"
@@ -97,9 +98,10 @@ class Changes {
     return this.exclusively((fiber, restore) => {
       const id = session.requests.next()
       const sent = beginWait(
+        queue.connection,
         this.send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
       )
-      const asked = session.run(outsideRemoteLocks(Effect.provideService(sent, Remote, requester.remote)))
+      const asked = session.run(outsideRemoteLocks(over(requester.remote, sent)))
       return Effect.map(
         Effect.onError(restore(asked), () => session.withinGrace(this.reduce(this.claims, id))),
         (token) => {
@@ -134,7 +136,7 @@ class Changes {
     const { name, requester, session } = this.held
     const id = session.requests.next()
     const sent = this.send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })
-    const reduced = Effect.map(Effect.provideService(sent, Remote, requester.remote), () => {
+    const reduced = Effect.map(over(requester.remote, sent), () => {
       this.claims = claims
       session.requests.release(id)
       if (abandoned !== undefined) session.requests.release(abandoned)
@@ -148,8 +150,12 @@ class Changes {
   }
 }
 
-const treeHandle = <P>({ send }: Stub<TreeTable>, { name, path, store }: TreeDescription): Lock.Tree<P, Remote> => {
+const treeHandle = <P>(
+  { connection, send }: Stub<TreeTable>,
+  { name, path, store }: TreeDescription
+): Lock.Tree<P, Remote> => {
   const queue: Queue = {
+    connection,
     store: store.key,
     kind: "lock",
     label: `lock tree "${name}"`,
@@ -187,7 +193,7 @@ const treeHandle = <P>({ send }: Stub<TreeTable>, { name, path, store }: TreeDes
     read: (...paths) => request({ read: paths }),
     write: (...paths) => request({ write: paths }),
     request,
-    status: Effect.map(afterReleases(send("status", {})), (all) =>
+    status: Effect.map(afterReleases(connection, send("status", {})), (all) =>
       all.map((status) => ({ ...status, path: decode(status.path) }))
     )
   }

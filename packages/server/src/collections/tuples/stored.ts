@@ -182,8 +182,9 @@ const doneUnknown = (name: string, id: CallId): StoreError =>
  * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once, and `takeLeased` leaves
  * that to `done`.
  */
-const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
+const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<any>>) => {
   const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
+    connection,
     store,
     take: (id) => send("lease", { ...p, id }),
     end: (id, { _tag }) =>
@@ -196,7 +197,7 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
           const { end, id, item, session } = yield* acquire(leases(p), restore)
           // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt
           // the call. Only its response tells whether the tuple was removed or has gone back.
-          const receive = Effect.provideService(patiently(send("receive", { id })), UnderSession, session)
+          const receive = Effect.provideService(patiently(connection, send("receive", { id })), UnderSession, session)
           const received = yield* Effect.exit(
             restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
           )
@@ -240,14 +241,14 @@ const storedTuplesHandle = (
   stub: Stub<StoredTuplesTable<any>>,
   { method }: Templates
 ): TupleSpace<any, any, Remote> => {
-  const { listen, name, send } = stub
+  const { connection, listen, name, send } = stub
   const { takeLeased, waitAndTake } = waitingTakes(stub)
   const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
     take: method((p) =>
-      Effect.flatMap(beginWait(send("take", { ...p, which: "oldest" })), ([found]) =>
+      Effect.flatMap(beginWait(connection, send("take", { ...p, which: "oldest" })), ([found]) =>
         found === undefined ? waitAndTake(p) : Effect.succeed(found)
       )
     ),

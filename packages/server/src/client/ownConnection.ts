@@ -1,0 +1,58 @@
+/**
+ * Finds the connection of a remote handle, in a program that may be the client of several services.
+ *
+ * Each client's Layer provides `Remote`, so the last one replaces the others there. It therefore also provides its
+ * connection under the key of its record. Two clients of one record have the same key, and the inner one replaces the
+ * outer one, as with any service.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { StoreError } from "@weft/domain/StoreError"
+import { keyPrefix, matches, noConnection, type Origin, severalConnections } from "./records.ts"
+import { currentRemote, Remote, type RemoteShape } from "./Remote.ts"
+
+/** Returns the connection of one handle. Calls, streams, leases and locks all get theirs from this effect. */
+export type OwnConnection = Effect.Effect<RemoteShape, StoreError, Remote>
+
+const Pinned = Context.Reference<RemoteShape | undefined>("@weft/server/PinnedConnection", {
+  defaultValue: () => undefined
+})
+
+/** Sends the later calls of a lease or a lock over the connection that holds it. `calls` must run no code of the user. */
+export const over = <A, E>(remote: RemoteShape, calls: Effect.Effect<A, E, Remote>): Effect.Effect<A, E> =>
+  Effect.provideContext(calls, Context.add(Context.make(Remote, remote), Pinned, remote))
+
+/** Returns what the Layer of a client provides. */
+export const servicesOf = (remote: RemoteShape): Context.Context<Remote> =>
+  Context.add(Context.make(Remote, remote), Context.Service<never, RemoteShape>(remote.record.key), remote)
+
+/** Returns one connection for each record that has a client. `current` is the service `Remote`. */
+export const connectionsIn = (context: Context.Context<never>, current: RemoteShape): ReadonlyArray<RemoteShape> => {
+  const all = [current]
+  for (const [key, other] of context.mapUnsafe) {
+    if (key.startsWith(keyPrefix) && key !== current.record.key) all.push(other)
+  }
+  return all
+}
+
+export const ownConnection = (origin: Origin): OwnConnection =>
+  Effect.flatMap(currentRemote, (current) =>
+    current.record === origin.record
+      ? Effect.succeed(current)
+      : Effect.withFiber((fiber) =>
+          fiber.getRef(Pinned) === current
+            ? Effect.succeed(current)
+            : choose(origin, connectionsIn(fiber.context, current))
+        )
+  )
+
+const choose = (origin: Origin, all: ReadonlyArray<RemoteShape>): Effect.Effect<RemoteShape, StoreError> => {
+  for (const match of matches) {
+    const fitting = all.filter(({ record }) => match(origin, record))
+    if (fitting.length === 1) return Effect.succeed(fitting[0]!)
+    if (fitting.length > 1) return Effect.fail(severalConnections(origin, recordsOf(fitting)))
+  }
+  return Effect.fail(noConnection(origin, recordsOf(all)))
+}
+
+export const recordsOf = (connections: ReadonlyArray<RemoteShape>) => connections.map(({ record }) => record)
