@@ -36,7 +36,9 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
 ): RpcGroup.RpcGroup<Rpcs<C>> => planOf(collections).group as RpcGroup.RpcGroup<any> // the tables are the run-time side of `Rpcs`
 
 /**
- * Makes the same handles for a client. Every operation is a call over `Remote`. Pure.
+ * Makes the same handles for a client. Every operation is a call over the client of this record, so give the same
+ * constant to its Layer. If only clients of other records are provided, or several fit, a call fails with
+ * `InvalidInput`. Pure.
  *
  * @example
  * ```ts run

@@ -3,8 +3,8 @@
  * `Coordination.mutex("nightly").withLock(work)`. Within one process, use `Store.layerMemory`, or Effect's own
  * `Semaphore` and `Latch`.
  *
- * Work under a lock is safe even if its process pauses and loses the lock. Each transaction of the work checks that the
- * lock is still held, or it can't commit.
+ * Work under a lock is safe even if its process pauses and loses the lock. Each transaction of the lock's own `Store`
+ * checks that the lock is still held, or it can't commit. A write through another `Store` needs the lock's `token`.
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"

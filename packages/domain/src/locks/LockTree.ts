@@ -69,14 +69,16 @@ export type Path = string | ReadonlyArray<Part>
 export interface Hold<out R = never> {
   /**
    * Fencing token, greater than that of every lock that this one waited for. Pass it to resources outside of Weft and
-   * check it there with a `FenceVerifier`: then a paused process that has lost its lock can't do harm.
+   * check it there with a `FenceVerifier`: then a paused process that has lost its lock can't do harm. For
+   * another `Store`, keep the greatest token there, and compare it in the transaction that writes.
    */
   readonly token: number
   /**
-   * Runs work under the lock. Its transactions check that the lock is still held, and losing the lock interrupts it.
-   * Work in the scope that runs without `guard` is not checked. Fails with `LockLost` after the release.
+   * Runs work under the lock. Its transactions in the lock's own `Store` check that the lock is still held, and losing
+   * the lock interrupts it. Another `Store` is not checked, and neither is work in the scope that runs without `guard`.
+   * Fails with `LockLost` after the release.
    *
-   * - Conflicts: a transaction of the work can't commit once the lock is lost.
+   * - Conflicts: a transaction of the lock's `Store` can't commit once the lock is lost.
    * - Cost: 1 more read in each transaction of the work.
    */
   readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError, R | R2>
@@ -137,6 +139,10 @@ export interface AnyLock<out R = never> {
    * take further locks; a cycle of waits fails with `Deadlock`. Locks are not re-entrant: a request that conflicts with
    * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
    * Returns the result of the work.
+   *
+   * Transactions of the lock's own `Store` can't commit once the lock is lost. For a client's lock, that holds for calls
+   * over its connection. A write through another `Store` or client can still commit, even on the same data. Protect it
+   * with the `token` of `scoped`.
    *
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
    * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.

@@ -72,7 +72,8 @@ export interface Message<out A> {
 export type From = "start" | Stamp | { readonly last: number }
 
 /**
- * A reader whose position is in the store.
+ * A reader whose position is in the store. Like a collection, this handle is only a name, and uses the store that its
+ * caller provides. So it can outlive the `Store` in which it was made.
  *
  * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
  */

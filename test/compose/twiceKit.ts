@@ -1,0 +1,25 @@
+/** Stores and servers for tests that have two of each. */
+import { Context, Effect, Layer } from "effect"
+import { SocketServer } from "effect/socket"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Client } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
+import { patient } from "../../packages/server/test/support/patient.ts"
+
+/** Returns a backend whose data outlives its Layer. */
+export const memory = () => Layer.succeed(Backend, MemoryBackend.make())
+
+/** Opens a store, and returns the function that runs an effect in it. */
+export const open = (backend = memory()) =>
+  Effect.map(Layer.build(Layer.fresh(Store.layer(backend))), (context) => Effect.provideContext(context))
+
+/** Serves a record from a new store. `local` runs an effect in that store. */
+export const serve = Effect.fnUntraced(function* (record: object) {
+  const server = StoreServer.layerWith(record as {}, { port: 0, ...patient })
+  const context = yield* Layer.build(server.pipe(Layer.provideMerge(Store.layer()), Layer.provide(memory())))
+  const { address } = Context.get(context, SocketServer.SocketServer)
+  const clientOf = (known: object) => Client.layer(known as {}, `weft://${address}`)
+  return { client: clientOf(record), clientOf, local: Effect.provideContext(context), webSocketUrl: `ws://${address}` }
+})

@@ -1,0 +1,113 @@
+/** What holds a job, a lock or a copy stays with its store, where the program provides another one. */
+import { expect, it } from "@effect/vitest"
+import { Deferred, Effect, Exit, Option, Schema } from "effect"
+import { DJobs, DMap, DQueue, DRef, Lock, Tx, View } from "@weft/domain"
+import { removeSession, sessionId } from "@weft/domain/testing/locks/deadSessions"
+import { StoreTupleSpace } from "@weft/tuplespace"
+import { memory, open } from "./twiceKit.ts"
+
+const value = Schema.String
+const notes = DMap.make("notes", { key: value, value })
+const jobs = DJobs.make("jobs", { value, checkpoint: value })
+
+it.live("a job's run", () =>
+  Effect.gen(function* () {
+    const [own, tenant] = [yield* open(), yield* open()]
+    const id = yield* own(jobs.add("acme"))
+    const handled = jobs.process((_, run) =>
+      Effect.gen(function* () {
+        yield* Effect.all([run.check, run.progress(50), run.saveCheckpoint("half")])
+        expect(yield* run.checkpoint).toEqual(Option.some("half"))
+        const together = yield* Effect.exit(Tx.transact(Effect.andThen(notes.set("k", "v"), run.complete())))
+        expect(String(together)).toContain("NamespaceMismatch")
+        expect(yield* notes.size).toBe(0)
+        // The advice of that error is to move the operation out of the transaction.
+        yield* run.complete()
+        expect(Option.getOrThrow(yield* own(jobs.get(id))).state).toBe("completed")
+      }).pipe(tenant)
+    )
+    yield* own(handled)
+  })
+)
+
+it.live("the runs of a batch", () =>
+  Effect.gen(function* () {
+    const [own, tenant] = [yield* open(), yield* open()]
+    const id = yield* own(jobs.add("acme"))
+    const reported = yield* Deferred.make<void, unknown>()
+    const worker = jobs.batchWorker(
+      ([job]) => Effect.as(Deferred.complete(reported, tenant(job!.run.progress(50))), [Exit.void]),
+      { size: 1 }
+    )
+    yield* Effect.forkScoped(own(worker))
+    yield* Deferred.await(reported)
+    yield* own(jobs.awaitResult(id))
+  })
+)
+
+it.live("a held lock", () =>
+  Effect.gen(function* () {
+    const [own, other] = [yield* open(), yield* open()]
+    const isFree = (lock: typeof writing) => Effect.map(own(lock.withLockIfFree(Effect.void)), Option.isSome)
+    const [reading, writing] = [Lock.read("/a"), Lock.write("/a")]
+    const held = yield* own(reading.scoped)
+    yield* other(held.upgrade({ write: ["/a"] }))
+    expect(yield* isFree(reading)).toBe(false)
+    yield* other(held.downgrade({ read: ["/a"] }))
+    expect([yield* isFree(reading), yield* isFree(writing)]).toEqual([true, false])
+  })
+)
+
+it.live("a view", () =>
+  Effect.gen(function* () {
+    const [own, other] = [yield* open(), yield* open()]
+    yield* own(notes.set("k", "v"))
+    const view = yield* own(View.make(notes.size))
+    expect(yield* other(view.get)).toBe(1)
+    expect(String(yield* Effect.exit(other(Tx.transact(view.get))))).toContain("NamespaceMismatch")
+  })
+)
+
+it.live("a leased item and a leased tuple", () =>
+  Effect.gen(function* () {
+    const [own, other] = [yield* open(), yield* open()]
+    const queue = DQueue.make("queue", { value })
+    const tuples = StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([value]) })
+    yield* own(Effect.andThen(queue.offer("a"), tuples.out(["a"])))
+    yield* other(
+      Effect.scoped(Effect.flatMap(own(Effect.andThen(queue.takeLeased, tuples.takeLeased(["a"]))), (it) => it.done))
+    )
+    expect(yield* own(Effect.all([queue.poll, tuples.count(["a"])]))).toEqual([Option.none(), 0])
+  })
+)
+
+it.live("a lock checks only its own Store, and its token protects a write through another one", () =>
+  Effect.gen(function* () {
+    const backend = memory()
+    // `second` has the same data as `own`. `rival` is another process.
+    const [own, second, rival] = [yield* open(backend), yield* open(backend), yield* open(backend)]
+    const lastToken = DRef.make("lastToken", { value: Schema.Int, initial: 0 })
+    const fenced = Tx.fn("fenced")(function* (token: number, text: string) {
+      if (token < (yield* lastToken.get)) return yield* Effect.fail("stale")
+      yield* lastToken.set(token)
+      return yield* notes.set("fenced", text)
+    })
+    const lock = Lock.write("/a")
+    const { guard, token } = yield* own(lock.scoped)
+    const session = yield* own(sessionId)
+    // A process that pauses notices the loss only after its next writes. Here `uninterruptible` has that effect.
+    const paused = Effect.gen(function* () {
+      yield* second(fenced(token, "early"))
+      expect(yield* rival(removeSession(session))).toBe(true)
+      yield* rival(Effect.scoped(Effect.flatMap(lock.scoped, (held) => fenced(held.token, "of the rival"))))
+      yield* second(notes.set("unchecked", "late"))
+      yield* Effect.ignore(second(fenced(token, "late")))
+      yield* own(notes.set("checked", "late"))
+    })
+    expect(String(yield* Effect.flip(own(guard(Effect.uninterruptible(paused)))))).toContain("LockLost")
+    expect(yield* rival(notes.entries())).toEqual([
+      ["fenced", "of the rival"],
+      ["unchecked", "late"]
+    ])
+  })
+)
