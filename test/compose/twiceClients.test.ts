@@ -110,7 +110,9 @@ describe("two services whose members have the same names", () => {
       const work = Effect.gen(function* () {
         yield* jobs.add("a")
         yield* jobs.process((_, run) => inSecond(run.complete()))
+        expect(yield* first.local(billing.jobs.counts)).toMatchObject({ active: 0, waiting: 0 })
         yield* inSecond((yield* locks.read("/a").scoped).upgrade({ write: ["/a"] }))
+        expect(yield* first.local(billing.locks.read("/a").withLockIfFree(Effect.void))).toEqual(Option.none())
       })
       yield* Effect.provide(
         Effect.scoped(work),
@@ -169,8 +171,8 @@ describe("which client gets a write", () => {
       shipping,
       "outer"
     ],
-    "no client of its record": [billing, undefined, shipping, "Provide a client for its record"],
-    "only a record that shares its collection": [billing, undefined, sharing, "Provide a client for its record"],
+    "no client of its record": [billing, undefined, shipping, "Provide a client"],
+    "only a record that shares its collection": [billing, undefined, sharing, "Provide a client"],
     "members of two records": [{ settings }, billing, sharing, "fits several clients"]
   }
 

@@ -18,7 +18,7 @@ export const open = (backend = memory()) =>
 /** Serves a record from a new store. `local` runs an effect in that store. */
 export const serve = Effect.fnUntraced(function* (record: object) {
   const server = StoreServer.layerWith(record as {}, { port: 0, ...patient })
-  const context = yield* Layer.build(server.pipe(Layer.provideMerge(Store.layer()), Layer.provide(memory())))
+  const context = yield* Layer.build(Layer.provideMerge(server, Store.layer(memory())))
   const { address } = Context.get(context, SocketServer.SocketServer)
   const clientOf = (known: object) => Client.layer(known as {}, `weft://${address}`)
   return { client: clientOf(record), clientOf, local: Effect.provideContext(context), webSocketUrl: `ws://${address}` }

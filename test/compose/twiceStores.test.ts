@@ -8,7 +8,7 @@ import { memory, open } from "./twiceKit.ts"
 
 const value = Schema.String
 const notes = DMap.make("notes", { key: value, value })
-const jobs = DJobs.make("jobs", { value, checkpoint: value })
+const jobs = DJobs.make("jobs", { value, checkpoint: value, keepCompleted: "1 hour" })
 
 it.live("a job's run", () =>
   Effect.gen(function* () {

@@ -59,7 +59,7 @@ const advice = "Keep each record in one constant, and give that both to `remote`
 
 export const noConnection = ({ record, tag }: Origin, provided: ReadonlyArray<RecordIdentity>): StoreError =>
   invalidInput(
-    `"${tag}" is of the record ${shown([record])}, but only ${shown(provided)} has a client here. Nothing was sent. Provide a client for its record, too. ${advice}`
+    `Nothing was sent for "${tag}": the client's Layer has no such member of the record ${shown([record])}. Only ${shown(provided)} can be used here. Provide a client for the handle's record, too. ${advice}`
   )
 
 export const severalConnections = ({ tag }: Origin, fitting: ReadonlyArray<RecordIdentity>): StoreError =>

@@ -418,11 +418,14 @@ describe("a user", () => {
     withUsers((port) =>
       Effect.gen(function* () {
         const ada = yield* connect(clientOf([port], { token: users.ada }))
-        const greedy = (name: string) =>
-          Collections.remote({ slots: Coordination.semaphore(name, { permits: 9 }) }).slots
+        const greedy = (name: string) => {
+          const record = { slots: Coordination.semaphore(name, { permits: 9 }) }
+          const taken = Collections.remote(record).slots.take().withLockIfFree(Effect.void)
+          return Effect.provide(taken, clientOf([port], { token: users.ada, record }))
+        }
         yield* ada(remote.slots.take(2).scoped)
-        expect(yield* ada(greedy("slots").take().withLockIfFree(Effect.void))).toEqual(Option.none())
-        expect(yield* ada(reasonOf(greedy("ada's").take().withLock(Effect.void)))).toBe("InvalidInput")
+        expect(yield* greedy("slots")).toEqual(Option.none())
+        expect(yield* reasonOf(greedy("ada's"))).toBe("InvalidInput")
       })
     ))
 })

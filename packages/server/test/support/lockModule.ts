@@ -60,11 +60,13 @@ export class Traffic {
 export const clientOf = (
   ports: ReadonlyArray<number>,
   {
+    record = locks,
     traffic = new Traffic(),
     ...options
-  }: Pick<RemoteStore.Options, "token"> & Collections.RemoteOptions & { readonly traffic?: Traffic } = {}
+  }: Pick<RemoteStore.Options, "token"> &
+    Collections.RemoteOptions & { readonly record?: {}; readonly traffic?: Traffic } = {}
 ) =>
-  Collections.layerRemote(locks, options).pipe(
+  Collections.layerRemote(record, options).pipe(
     Layer.provide(
       Layer.effect(
         RpcClient.Protocol,
