@@ -40,7 +40,7 @@ export const others: Record<string, string> = {
     DStruct.migration DStruct.migrationBack DTopic.make DTopic.migration FenceVerifier.make
     FileBackend.defaultCacheBytes FileBackend.defaultPageBytes FileBackend.layer FileBackend.layerConfig
     FileBackend.make InprocBackend.layer InprocBackend.make InprocBackend.of JobThreads.handler Key.StampSchema
-    Live.client LocalLock.make LocalLock.maxWaiters LocalTupleSpace.make Lock.make Lock.read
+    Live.client Live.clientOf LocalLock.make LocalLock.maxWaiters LocalTupleSpace.make Lock.make Lock.read
     Lock.render Lock.request Lock.write Locks.make Locks.table LogStorage.defaultStorageLimits LogStorage.isFinal
     LogStorage.reasonOf LogStorage.succeeded Login.make Members.make MemoryBackend.layer MemoryBackend.make
     MemoryBackend.of MemoryLogStorage.layer Migrations.migration Migrations.migrationBack Monitoring.defaultPort

@@ -46,14 +46,9 @@ export const matches: ReadonlyArray<(origin: Origin, other: RecordIdentity) => b
 
 export const belongsTo = (origin: Origin, other: RecordIdentity): boolean => matches.some((it) => it(origin, other))
 
-const maxShownTags = 6
-
 /** Names records in a message. */
 export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
-  records
-    .map(({ handles }) => [...handles.keys()])
-    .map((tags) => `{ ${tags.slice(0, maxShownTags).join(", ")}${tags.length > maxShownTags ? ", ..." : ""} }`)
-    .join(" and ")
+  records.map(({ handles }) => `{ ${[...handles.keys()].join(", ")} }`).join(" and ")
 
 const advice = "Keep each record in one constant, and give that both to `remote` and to the Layer of its client"
 

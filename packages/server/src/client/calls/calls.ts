@@ -179,7 +179,7 @@ export const make = Effect.fnUntraced(function* (
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)
 
-/** The error for a handle that was made from another record than the client's Layer. */
+/** The error for an operation that the record of the client's Layer lacks, such as a read of a newer index. */
 const notInLayer = (tag: string): StoreError =>
   invalidInput(
     `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
