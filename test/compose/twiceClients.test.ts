@@ -143,7 +143,7 @@ describe("two services whose members have the same names", () => {
       expect(yield* Effect.flatMap(Effect.all(sizes), Fiber.joinAll)).toEqual([2, 0])
 
       const other = Collections.remote({ size: shipping.size }).size.with({})
-      expect(String(yield* Effect.flip(live.snapshot().get(other)!))).toContain("but this live client is of")
+      expect(String(yield* Effect.flip(live.snapshot().get(other)!))).toContain("Use Live.clientOf")
     })
   )
 })
@@ -171,8 +171,8 @@ describe("which client gets a write", () => {
       shipping,
       "outer"
     ],
-    "no client of its record": [billing, undefined, shipping, "Provide a client"],
-    "only a record that shares its collection": [billing, undefined, sharing, "Provide a client"],
+    "no client of its record": [billing, undefined, shipping, "is of another record"],
+    "only a record that shares its collection": [billing, undefined, sharing, "is of another record"],
     "members of two records": [{ settings }, billing, sharing, "fits several clients"]
   }
 

@@ -8,7 +8,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import { keyPrefix, matches, noConnection, type Origin, severalConnections } from "./records.ts"
+import { keyPrefix, matches, notInLayer, type Origin, severalConnections } from "./records.ts"
 import { currentRemote, Remote, type RemoteShape } from "./Remote.ts"
 
 /** Returns the connection of one handle. Calls, streams, leases and locks all get theirs from this effect. */
@@ -50,9 +50,9 @@ const choose = (origin: Origin, all: ReadonlyArray<RemoteShape>): Effect.Effect<
   for (const match of matches) {
     const fitting = all.filter(({ record }) => match(origin, record))
     if (fitting.length === 1) return Effect.succeed(fitting[0]!)
-    if (fitting.length > 1) return Effect.fail(severalConnections(origin, recordsOf(fitting)))
+    if (fitting.length > 1) return Effect.fail(severalConnections(origin.tag, recordsOf(fitting)))
   }
-  return Effect.fail(noConnection(origin, recordsOf(all)))
+  return Effect.fail(notInLayer(origin.tag, recordsOf(all)))
 }
 
 export const recordsOf = (connections: ReadonlyArray<RemoteShape>) => connections.map(({ record }) => record)

@@ -50,17 +50,16 @@ export const belongsTo = (origin: Origin, other: RecordIdentity): boolean => mat
 export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
   records.map(({ handles }) => `{ ${[...handles.keys()].join(", ")} }`).join(" and ")
 
-const advice = "Keep each record in one constant, and give that both to `remote` and to the Layer of its client"
+const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
 
-export const noConnection = ({ record, tag }: Origin, provided: ReadonlyArray<RecordIdentity>): StoreError =>
-  invalidInput(
-    `Nothing was sent for "${tag}": the client's Layer has no such member of the record ${shown([record])}. Only ${shown(provided)} can be used here. Provide a client for the handle's record, too. ${advice}`
-  )
+const advice = "Provide a client with the same record as the remote handles"
 
-export const severalConnections = ({ tag }: Origin, fitting: ReadonlyArray<RecordIdentity>): StoreError =>
-  invalidInput(`"${tag}" fits several clients, those of ${shown(fitting)}. Nothing was sent. ${advice}`)
+/** `provided` are the records that have a client. */
+export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>
+  notSent(tag, `the client's Layer has no such member, or is of another record: ${shown(provided)}. ${advice}`)
 
-export const ofOtherConnection = ({ record, tag }: Origin, other: RecordIdentity): StoreError =>
-  invalidInput(
-    `The query "${tag}" is of the record ${shown([record])}, but this live client is of ${shown([other])}. Nothing was sent. Provide a client for its record, and use \`Live.clientOf(query)\``
-  )
+export const severalConnections = (tag: string, fitting: ReadonlyArray<RecordIdentity>): StoreError =>
+  notSent(tag, `it fits several clients: ${shown(fitting)}. ${advice}`)
+
+export const ofOtherConnection = (tag: string): StoreError =>
+  notSent(tag, "this live client is of another record. Use Live.clientOf(query)")

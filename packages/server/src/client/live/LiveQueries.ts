@@ -40,7 +40,7 @@ const tooManyMutations = (max: number): StoreError =>
 
 /** Returns the failure of a query that the connection of `record` never sends. */
 const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, record: RecordIdentity) =>
-  belongsTo(request, record) ? request.refusal : Exit.fail(ofOtherConnection(request, record))
+  belongsTo(request, record) ? request.refusal : Exit.fail(ofOtherConnection(request.tag))
 
 const snapshotOf = (
   record: RecordIdentity,
