@@ -1,0 +1,65 @@
+/**
+ * Says whether a remote handle belongs to a connection. Both are made from a record of collections. The names of
+ * members can't decide that alone, because two services may each have a map `settings`.
+ */
+import { sharedByCopies, weftVersion } from "@weft/domain/internal/copies"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+
+/** What tells one record from another. */
+export interface RecordIdentity {
+  /** The key under which Effect's context has the connection of this record. */
+  readonly key: string
+  /** The collections, functions and declarations, by their tags. */
+  readonly handles: ReadonlyMap<string, unknown>
+  /** The tag, the name and the store of each member. */
+  readonly names: string
+}
+
+/** The member from which a remote handle was made. */
+export interface Origin {
+  readonly record: RecordIdentity
+  readonly tag: string
+}
+
+export const keyPrefix = `@weft/${weftVersion}/remote/`
+
+const made = sharedByCopies("records", () => ({ count: 0 }))
+
+export const identityOf = (handles: RecordIdentity["handles"], names: ReadonlyArray<string>): RecordIdentity => ({
+  key: keyPrefix + made.count++,
+  handles,
+  names: [...names].sort().join()
+})
+
+const isSubset = (a: RecordIdentity, b: RecordIdentity): boolean =>
+  [...a.handles].every(([tag, handle]) => b.handles.get(tag) === handle)
+
+/** The ways in which the record of a connection can be that of a handle, the closest first. */
+export const matches: ReadonlyArray<(origin: Origin, other: RecordIdentity) => boolean> = [
+  ({ record }, other) => record === other,
+  // A module may name only the members that it uses: `Collections.remote({ users })`.
+  ({ record, tag }, other) => other.handles.has(tag) && (isSubset(record, other) || isSubset(other, record)),
+  // A hot reload or a second bundle evaluates the module of a record again.
+  ({ record }, other) => record.names === other.names
+]
+
+export const belongsTo = (origin: Origin, other: RecordIdentity): boolean => matches.some((it) => it(origin, other))
+
+/** Names records in a message. */
+export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
+  records.map(({ handles }) => `{ ${[...handles.keys()].join(", ")} }`).join(" and ")
+
+const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
+
+const advice = "Provide a client with the same record as the remote handles"
+
+/** `provided` are the records that have a client. */
+export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>
+  notSent(tag, `the client's Layer has no such member, or is of another record: ${shown(provided)}. ${advice}`)
+
+export const severalConnections = (tag: string, fitting: ReadonlyArray<RecordIdentity>): StoreError =>
+  notSent(tag, `it fits several clients: ${shown(fitting)}. ${advice}`)
+
+export const ofOtherConnection = (tag: string): StoreError =>
+  notSent(tag, "this live client is of another record. Use Live.clientOf(query)")
