@@ -29,6 +29,8 @@ export interface PartitionStores<out E> {
    * yet.
    */
   readonly outages: ReadonlyArray<Outages>
+  /** Whether the store of a partition has been open and verified at any time. */
+  readonly hasAnswered: (index: number) => boolean
   /** Returns `undefined` for a store that is none of these. */
   readonly indexOf: (store: StoreShape) => number | undefined
   /** Runs an effect with the services of the Layer, until that closes. */
@@ -108,7 +110,8 @@ export const make = Effect.fnUntraced(function* <E, R>(
         })
       })
   )
-  const all: PartitionStores<E> = { count, at, fork, outages, indexOf: (store) => indexes.get(store) }
+  const hasAnswered = (index: number) => slots[index]!.verifiedIn !== undefined
+  const all: PartitionStores<E> = { count, at, fork, outages, hasAnswered, indexOf: (store) => indexes.get(store) }
   return all
 })
 
@@ -143,6 +146,10 @@ const start = Effect.fnUntraced(function* <E>(
   if (found.length === 0 || found.some(({ marker }) => marker === undefined)) return yield* Effect.fail(outage)
   const { set } = found[0]!.marker!
   yield* Effect.forEach(found, ({ partition }) => Markers.verify(partition, set), { concurrency: "unbounded" })
+  for (const { partition } of found) {
+    Markers.guard(partition, set)
+    slots[partition.index]!.verifiedIn = partition.store.engine.opened
+  }
   yield* Effect.logWarning(
     `${slots.length - found.length} of ${slots.length} partitions do not answer. Their calls fail until they do, and the others work. ${outage.message}`
   )

@@ -27,8 +27,10 @@ import { murmur3 } from "../core/keys/murmur3.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
+import { buildOnStore, type LayerOption } from "../store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../store/Store.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import * as PartitionLayers from "./PartitionLayers.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
 
@@ -36,55 +38,70 @@ import { outboxOf, Relay } from "./Relay.ts"
 export type PartitionKey = string | number | bigint
 
 /** Options of `Service`. */
-export interface Options<E, R> {
+export interface Options<E, R, S = never, E2 = never, R2 = never> {
   /** The number of partitions, from 1 to 1,024. It is stored in each of them, and can't change. */
   readonly count: number
   /** Returns the backend of a partition, from 0 to `count - 1`. At the first start, all must be empty. */
   readonly backend: (index: number) => Layer.Layer<Backend, E, R>
+  /**
+   * What runs in each partition, such as workflows: a Layer, or a function that returns one for an index. It is built
+   * fresh on each store, and closed before that store. Provide what partitions share to the class's `layer` instead.
+   *
+   * The Layer can use `send`. It then refers to its own class, so pass a function, and write down its return type.
+   */
+  readonly layer?: LayerOption<number, S, E2, R2> | undefined
   /** Limits of each partition's store. */
   readonly store?: StoreOptions | undefined
 }
 
 /** The open partitions. Its members are internal. */
-export interface Partitions<out E> {
+export interface Partitions<out E, in S = never> {
   readonly stores: PartitionStores.PartitionStores<E>
   readonly relay: Relay<E>
+  readonly servicesAt: PartitionLayers.ServicesAt<S, E>
 }
 
 /**
- * The class that `Service` makes. `E` and `R` are those of the backends.
+ * The class that `Service` makes. `R` is what the backends require, and `RS` what the option `layer` requires. `E` has
+ * the errors of both. `get`, `at`, `all`, `merge` and `worker` provide that Layer's services `S` beside `Store`.
  *
  * - Errors: those of the backends and of the work that you pass, and `StoreError`: `Unavailable` if a partition does
  *   not answer.
  * - Conflicts: none between partitions. No transaction spans two of them.
  */
-export interface PartitionsClass<in out Self, Id extends string, in out E, in out R> extends Context.ServiceClass<
-  Self,
-  Id,
-  Partitions<E>
-> {
+export interface PartitionsClass<
+  in out Self,
+  Id extends string,
+  in out E,
+  in out R,
+  in out S = never,
+  in out RS = never
+> extends Context.ServiceClass<Self, Id, Partitions<E, S>> {
   readonly count: number
   /**
    * Opens all partitions. Fails with `InvalidInput` if a store is marked with another count or index, belongs to
    * another set of partitions, or is empty although the others are in use. The very first start needs all stores. Later
    * ones succeed even while some partitions don't answer.
    *
+   * Also builds the option `layer` on each store, and fails if that does. A partition that is down gets its Layer as
+   * soon as it answers.
+   *
    * - Cost: opens `count` stores.
    */
-  readonly layer: Layer.Layer<Self, E | StoreError, R>
+  readonly layer: Layer.Layer<Self, E | StoreError, R | Exclude<RS, Store | Self>>
   /**
    * The store of the partition that has a key. Fails with `InvalidInput` for anything that is no `PartitionKey`.
    *
    * - Cost: 1 hash, and no round trip once the partition is open.
    */
-  readonly get: (key: PartitionKey) => Layer.Layer<Store, E | StoreError, Self>
+  readonly get: (key: PartitionKey) => Layer.Layer<Store | S, E | StoreError, Self>
   /**
    * The store of the partition with this index, for a backup or a migration.
    *
    * - Errors: `InvalidInput` unless the index is from 0 to `count - 1`.
    * - Cost: no round trip once the partition is open.
    */
-  readonly at: (index: number) => Layer.Layer<Store, E | StoreError, Self>
+  readonly at: (index: number) => Layer.Layer<Store | S, E | StoreError, Self>
   /**
    * Runs an effect in every partition at the same time, and returns the results by index. This is no snapshot: each
    * partition is read at a moment of its own. If one fails, the others are interrupted, and what they have committed
@@ -94,7 +111,7 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
    */
   readonly all: <A, X, R2>(
     self: Effect.Effect<A, X, R2>
-  ) => Effect.Effect<ReadonlyArray<A>, X | E | StoreError, Self | Exclude<R2, Store>>
+  ) => Effect.Effect<ReadonlyArray<A>, X | E | StoreError, Self | Exclude<R2, Store | S>>
   /**
    * Runs a stream in every partition, and merges them. Only the elements of one partition keep their order.
    *
@@ -102,7 +119,7 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
    */
   readonly merge: <A, X, R2>(
     self: Stream.Stream<A, X, R2>
-  ) => Stream.Stream<A, X | E | StoreError, Self | Exclude<R2, Store>>
+  ) => Stream.Stream<A, X | E | StoreError, Self | Exclude<R2, Store | S>>
   /**
    * Adds a job in the partition of `key`, exactly once, if the present transaction commits. The job arrives a few round
    * trips later, in no particular order. If this process dies first, a `worker` brings it there within 5 seconds. Fails
@@ -126,7 +143,7 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
     jobs: DJobs<A, B, R2, unknown, C>,
     handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<B2, X, R3> & NoPromise<B2>,
     options?: WorkerOptions
-  ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store>>
+  ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store | S>>
 }
 
 const maxCount = 1024
@@ -148,26 +165,26 @@ const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error 
 
 const indexesOf = (count: number) => Array.from({ length: count }, (_, index) => index)
 
-/** Waits until a partition answers, and returns its store. */
-const whenOpen = <E>({ at, outages }: Partitions<E>["stores"], index: number) =>
-  outages[index]!.retry(at(index), isOutage)
+/** Waits until a partition answers, and returns its store and services. */
+const whenOpen = <E, S>({ servicesAt, stores }: Partitions<E, S>, index: number) =>
+  stores.outages[index]!.retry(servicesAt(index), isOutage)
 
-const runWorkers = Effect.fnUntraced(function* <A, B, E>(
-  { relay, stores }: Partitions<E>,
+const runWorkers = Effect.fnUntraced(function* <A, B, E, S>(
+  partitions: Partitions<E, S>,
   jobs: DJobs<A, B, any>,
   handler: (value: A, run: Run<B, any, any>) => Effect.Effect<B, unknown, any>,
   given: WorkerOptions | undefined
 ) {
   yield* onlyOutside("A worker of partitions")
+  const { relay, stores } = partitions
   const outbox = yield* outboxOf(jobs)
   const concurrency = yield* checked(() => wholeNumber("The concurrency of a worker", given?.concurrency ?? 1, 1))
   const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
   const serve = (index: number) =>
-    Effect.flatMap(whenOpen(stores, index), (store) =>
-      Effect.provideService(
+    Effect.flatMap(whenOpen(partitions, index), (services) =>
+      Effect.provideContext(
         Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),
-        Store,
-        store
+        services
       )
     )
   return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
@@ -176,32 +193,52 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E>(
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
 export const Service =
   <Self>() =>
-  <const Id extends string, E, R>(id: Id, options: Options<E, R>): PartitionsClass<Self, Id, E, R> => {
-    const { backend, count } = options
+  <const Id extends string, E1, R1, S = never, E2 = never, R2 = never>(
+    id: Id,
+    options: Options<E1, R1, S, E2, R2>
+  ): PartitionsClass<Self, Id, E1 | E2, R1, S, R2> => {
+    type E = E1 | E2
+    const { backend, count, layer } = options
     wholeOption(`The count of the partitions "${id}"`, count, 1, maxCount)
-    const tag = Context.Service<Self, Partitions<E>>()(id)
-    const storeAt = (index: number) => Effect.flatMap(tag, ({ stores }) => stores.at(index))
-    const layerAt = (index: () => number) => Layer.effect(Store, Effect.flatMap(checked(index), storeAt))
+    const tag = Context.Service<Self, Partitions<E, S>>()(id)
+    const servicesAt = (index: number) => Effect.flatMap(tag, (all) => all.servicesAt(index))
+    const layerAt = (index: () => number) => Layer.effectContext(Effect.flatMap(checked(index), servicesAt))
     const opened = PartitionStores.make(id, count, (index) => Store.layer(backend(index), options.store))
-    const statics: Omit<PartitionsClass<Self, Id, E, R>, keyof typeof tag> = {
+    const withLayers = Effect.fnUntraced(function* (stores: PartitionStores.PartitionStores<E>) {
+      const shared = { stores, relay: new Relay(stores) }
+      // Without the option, `S` is `never`.
+      if (layer === undefined) return { ...shared, servicesAt: PartitionLayers.none(stores) } as Partitions<E, S>
+      const servicesAt = yield* PartitionLayers.make<S, E, Exclude<R2, Store | Self>>(
+        stores,
+        (index, store, scope, servicesAt) =>
+          Effect.provideService(buildOnStore(layer, index, store, scope), tag, {
+            ...shared,
+            servicesAt
+          }) as Effect.Effect<Context.Context<S | Store>, E, Exclude<R2, Store | Self>>
+      )
+      return { ...shared, servicesAt }
+    })
+    const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,
-      layer: Layer.effect(
-        tag,
-        Effect.map(opened, (stores) => ({ stores, relay: new Relay(stores) }))
-      ),
+      layer: Layer.effect(tag, Effect.flatMap(opened, withLayers)),
       get: (key) => layerAt(() => indexOf(key, count)),
       at: (index) => layerAt(() => wholeNumber("The index of a partition", index, 0, count - 1)),
       all: (self) =>
-        Effect.forEach(indexesOf(count), (index) => Effect.provideServiceEffect(self, Store, storeAt(index)), {
-          concurrency: "unbounded"
-        }),
+        Effect.forEach(
+          indexesOf(count),
+          (index) => Effect.flatMap(servicesAt(index), (services) => Effect.provideContext(self, services)),
+          {
+            concurrency: "unbounded"
+          }
+        ),
       merge: (self) =>
         Stream.mergeAll(
           indexesOf(count).map((index) =>
-            Stream.provideServiceEffect(
-              self,
-              Store,
-              Effect.flatMap(tag, ({ stores }) => whenOpen(stores, index))
+            Stream.unwrap(
+              Effect.map(
+                Effect.flatMap(tag, (all) => whenOpen(all, index)),
+                (services) => Stream.provideContext(self, services)
+              )
             )
           ),
           { concurrency: "unbounded" }
