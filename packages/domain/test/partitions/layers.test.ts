@@ -25,7 +25,10 @@ describe("the Layer of a partition", () => {
           Index,
           Effect.map(
             Effect.tap(Pool, () => Store),
-            (pool) => (pools.push(pool), index)
+            (pool) => {
+              pools.push(pool)
+              return index
+            }
           )
         )
     }) {}
