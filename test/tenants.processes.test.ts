@@ -24,9 +24,9 @@ const secret = "known only to this test"
 
 /** The guide's times, and those of the test. A sleep of less than a minute would by default not suspend its workflow. */
 const shortened = {
-  '"1 hour"': `"${isFullScale ? 60 : 4} seconds"`,
+  '"1 hour"': `"${isFullScale ? 120 : 4} seconds"`,
   '"1 day"': '"5 seconds"',
-  '"2 minutes"': '"2 seconds"',
+  '"2 minutes"': `"${isFullScale ? 90 : 2} seconds"`,
   "duration: delay": "duration: delay, inMemoryThreshold: 1"
 }
 
