@@ -10,6 +10,8 @@
  * }) {}
  * program.pipe(Effect.provide(Tenants.get("acme")), Effect.provide(Tenants.layer))
  * ```
+ *
+ * docs/guide/tenants.md has a whole application.
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
