@@ -98,7 +98,9 @@ type KeysOfIndex = { readonly key: Schema.Constraint & TupleHint } | { readonly 
 
 export interface OfMap extends OfValues {
   readonly key: Schema.Constraint & TupleHint
-  readonly indexes?: Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | undefined }>> | undefined
+  readonly indexes?:
+    | Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | "perPartition" | undefined }>>
+    | undefined
   readonly totals?: Readonly<Record<string, KeysOfIndex>> | undefined
 }
 

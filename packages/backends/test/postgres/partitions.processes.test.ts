@@ -6,7 +6,7 @@ import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { withPostgres } from "../services/onPostgres.ts"
 import { type PostgresServer, startPostgres } from "../services/postgres.ts"
 
-const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int })
+const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int, partitionBy: (key) => key })
 const credits = DJobs.make("credits", { value: Schema.Int })
 const accounts = Array.from({ length: 12 }, (_, i) => i)
 

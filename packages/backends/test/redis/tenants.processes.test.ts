@@ -15,7 +15,7 @@ import { type RedisCluster, type RedisServer, startCluster } from "../services/r
 import { ask, type Client, nextChange, open, serverOf } from "./support.ts"
 
 const tenantCount = isFullScale ? 1000 : 50
-const users = DMap.make("users", { key: Schema.Int, value: Schema.String })
+const users = DMap.make("users", { key: Schema.Int, value: Schema.String, partitionBy: (key) => key })
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 
 const numbers = (length: number) => Array.from({ length }, (_, i) => i)

@@ -236,7 +236,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DList":
       return { kind, handle: DList.make(name, { value }) }
     case "DMap":
-      return { kind, handle: DMap.make(name, { key: parts, value }) }
+      return { kind, handle: DMap.make(name, { key: parts, value, partitionBy: "local" }) }
     case "DPriorityQueue":
       return { kind, handle: DPriorityQueue.make(name, { value }) }
     case "DPriorityQueue (highest first)":
@@ -246,7 +246,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DRef":
       return { kind, handle: DRef.make(name, { value, initial: undefined }) }
     case "DSet":
-      return { kind, handle: DSet.make(name, { value: parts }) }
+      return { kind, handle: DSet.make(name, { value: parts, partitionBy: "local" }) }
     case "DStruct":
       return { kind, handle: DStruct.make(name, { fields: fieldsOf(value), initial: {} }) }
     case "DTopic":

@@ -30,6 +30,7 @@ import { checkFeatures } from "./base/features.ts"
 import { forPages, type RangePage, rangeOperation } from "./base/inPages.ts"
 import * as Items from "./base/Items.ts"
 import { KeyedCollection } from "./base/KeyedCollection.ts"
+import { type PartitionBy, Placement } from "./base/Placement.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export type { Range } from "../schema/KeyRange.ts"
@@ -168,6 +169,8 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
    * on. The others keep their expiry time, or stay without one.
    */
   readonly timeToLive?: Duration.Input | undefined
+  /** Says in which of the `Partitions` an element lives, as for `DMap.make`. The function gets the element. */
+  readonly partitionBy?: PartitionBy<S["Type"]> | undefined
 }
 
 /**
@@ -193,8 +196,9 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For a key, use DMap.make. For indexes or totals, use DMap.indexed"> & MakeOptions<S, Id>
 ): DSet<S["Type"], Id> => {
-  checkFeatures("DSet.make", options, ["timeToLive"])
+  checkFeatures("DSet.make", options, ["partitionBy", "timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
+  const placement = new Placement(key.label, options.partitionBy)
   const { store, timeToLive } = options
   const hooks: Hooks = {
     evict: eviction(() => evict),
@@ -203,7 +207,13 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   }
   const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, hooks)
   const evict = Items.evictionOf(base)
-  return withDescription(new Impl<S["Type"]>(base, key), { kind: "DSet", base, store, key: options.value })
+  return withDescription(new Impl<S["Type"]>(base, key, placement), {
+    kind: "DSet",
+    base,
+    store,
+    key: options.value,
+    placement
+  })
 }
 
 class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
@@ -220,7 +230,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
 
   readonly add = (value: A, options?: SetOptions) =>
     this.base.checkedOperation("add", (tx) => {
-      const cellKey = this.cellKey(value)
+      const cellKey = this.cellKey(tx, value)
       // Guess that the element is new, which saves a round trip. The commit checks the guess.
       assumeNew(tx, this.base.items, [cellKey])
       return this.#add(tx, cellKey, options?.timeToLive)
@@ -228,7 +238,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
     const add = (tx: TxView, given: ReadonlyArray<A>) => {
-      const list = given.map((value) => this.cellKey(value))
+      const list = given.map((value) => this.cellKey(tx, value))
       assumeNew(tx, this.base.items, list)
       tx.prefetch(list, [])
       return list.filter((cellKey) => this.#add(tx, cellKey, options?.timeToLive))
@@ -240,7 +250,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   }
 
   readonly remove = (value: A) =>
-    this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
+    this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.keyToRemove(tx, value)))
 
   readonly values = (range?: Range<A>) => {
     const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(item))

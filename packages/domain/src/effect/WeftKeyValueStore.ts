@@ -42,7 +42,11 @@ export const layer = (options: Options = {}): Layer.Layer<KeyValueStore.KeyValue
   )
 
 const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyValueStore.KeyValueStore => {
-  const entries = DMap.make(name, { key: Schema.String, value: Schema.Union([Schema.String, Schema.Uint8Array]) })
+  const entries = DMap.make(name, {
+    key: Schema.String,
+    value: Schema.Union([Schema.String, Schema.Uint8Array]),
+    partitionBy: "local"
+  })
 
   const run = <A>(method: string, self: Effect.Effect<A, StoreError, Store>, key?: string) =>
     Effect.mapError(Effect.provideService(self, Store, store), (cause) => {

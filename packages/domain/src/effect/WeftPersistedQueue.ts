@@ -87,7 +87,7 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
     PersistedQueue.PersistedQueueStore,
     Effect.map(Store, (store) => {
       const graceMillis = millisOption("grace of WeftPersistedQueue", grace)
-      const names = DSet.make(`${prefix}s`, { value: Schema.String })
+      const names = DSet.make(`${prefix}s`, { value: Schema.String, partitionBy: "local" })
       const queues = new Map<string, ItemQueue>()
       const queueOf = (name: string): ItemQueue => {
         const known = queues.get(name)

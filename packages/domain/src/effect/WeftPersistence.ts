@@ -35,6 +35,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
   Store
 > => {
   const results = DMap.make(name, {
+    partitionBy: "local",
     key: Schema.Tuple([Schema.String, Schema.String]), // store, key
     value: Schema.fromJsonString(JsonCodec.of(Schema.Unknown))
   })

@@ -105,8 +105,8 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
   never,
   Store
 > => {
-  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: timed(Bucket) })
-  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: timed(Learned) })
+  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: timed(Bucket), partitionBy: "local" })
+  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: timed(Learned), partitionBy: "local" })
 
   return Layer.effect(
     RateLimiter.RateLimiterStore,

@@ -47,8 +47,12 @@ export class Outbox<A> {
     this.jobs = jobs
     this.base = base
     const key = Schema.Tuple([Schema.Int, Schema.String])
-    this.waiting = DMap.make(`${jobs.name}.outbox`, { key, value: Schema.Uint8Array })
-    this.receipts = DMap.make(`${jobs.name}.receipts`, { key: Schema.Int, value: Schema.Array(Schema.String) })
+    this.waiting = DMap.make(`${jobs.name}.outbox`, { key, value: Schema.Uint8Array, partitionBy: "local" })
+    this.receipts = DMap.make(`${jobs.name}.receipts`, {
+      key: Schema.Int,
+      value: Schema.Array(Schema.String),
+      partitionBy: "local"
+    })
   }
 
   /** Puts a job into the outbox of the present store. */

@@ -69,7 +69,8 @@ export const make = Effect.fnUntraced(function* <E, R>(
     const scope = yield* Scope.fork(stores)
     const built = Effect.onError(Layer.buildWithScope(layerOf(index), scope), () => Scope.close(scope, Exit.void))
     const store = Context.get(yield* Effect.provideContext(built, context), Store)
-    const label = (store.engine.partitionLabel = `partition ${index} of "${name}"`)
+    const label = `partition ${index} of "${name}"`
+    store.engine.partition = { count, index, label }
     store.engine.outages.owner.log.label = label
     indexes.set(store, index)
     return (slots[index]!.partition = { store, count, index, label })

@@ -19,11 +19,11 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
-import { invalidInput, isOutage } from "../backend/errors.ts"
+import { isOutage } from "../backend/errors.ts"
 import { wholeNumber, wholeOption } from "../backend/input/numbers.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { murmur3 } from "../core/keys/murmur3.ts"
+import { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
@@ -32,8 +32,7 @@ import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
 
-/** What chooses a partition, such as the id of a customer. A number counts as its decimal digits. */
-export type PartitionKey = string | number | bigint
+export { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
 
 /** Options of `Service`. */
 export interface Options<E, R> {
@@ -130,18 +129,6 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
 }
 
 const maxCount = 1024
-
-/**
- * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`.
- * This will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no
- * safe integer.
- */
-export const indexOf = (key: PartitionKey, count: number): number => {
-  if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
-    return murmur3(String(key)) % count
-  const message = `The key of a partition must be a string, a whole number or a bigint, but is ${typeof key === "number" ? key : typeof key}. Nothing was read or written`
-  throw invalidInput(message)
-}
 
 /** Runs a function that throws nothing but `StoreError`, and fails with that error. */
 const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error as StoreError })

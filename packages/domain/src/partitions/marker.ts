@@ -14,6 +14,7 @@ import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import { partitionChecks, refuseDuringRestore } from "../store/restoreMarker.ts"
 import { Store } from "../store/Store.ts"
+import type * as Client from "../transaction/client/StoreClient.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import * as Operation from "../transaction/run/Operation.ts"
@@ -28,12 +29,8 @@ export interface Marker {
 }
 
 /** A store, and the partition that this process takes it for. */
-export interface Partition {
+export interface Partition extends Client.Partition {
   readonly store: StoreShape
-  readonly count: number
-  readonly index: number
-  /** Its name in messages, such as `partition 3 of "Shards"`. */
-  readonly label: string
 }
 
 const refusal = ({ label }: Partition, problem: string, advice: string): StoreError =>

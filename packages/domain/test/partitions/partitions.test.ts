@@ -5,7 +5,7 @@ import { Backup, DMap, Partitions, Store, Tx } from "../../src/index.ts"
 import { murmur3 } from "../../src/core/keys/murmur3.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
-const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int })
+const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int, partitionBy: (key) => key })
 
 const refusalOf = (layer: Layer.Layer<any, Error>) =>
   Effect.map(Effect.flip(Effect.scoped(Layer.build(layer))), ({ message }) => message)
@@ -145,7 +145,7 @@ it("16 partitions do at least 12 times the work of one", async () => {
       )
     let commits = 0
     const test = Effect.gen(function* () {
-      yield* Shards.all(balances.set(-1, 0))
+      yield* Effect.forEach(keysOf(count), pay, { concurrency: "unbounded" })
       const before = servers.commits
       for (let customer = 0; customer < 96; customer++) yield* Effect.forkScoped(Effect.forever(pay(customer)))
       yield* Effect.sleep(200)

@@ -9,9 +9,9 @@ class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend:
 
 const rounds = 8
 const transfers = 3 * rounds
-const sent = DSet.make("sent", { value: Schema.Int })
+const sent = DSet.make("sent", { value: Schema.Int, partitionBy: (id) => `from ${id % rounds}` })
 /** How often each transfer has arrived. */
-const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int })
+const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int, partitionBy: (id) => `to ${id % rounds}` })
 const money = DCounter.make("money")
 const credits = DJobs.make("credits", { value: Schema.Int })
 

@@ -10,6 +10,7 @@ import { Entry, reserved } from "./needs.ts"
 
 /** The rights of each user, by name. A user without an entry may do nothing. */
 export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
+  partitionBy: "local",
   key: Schema.String,
   value: Entry
 })

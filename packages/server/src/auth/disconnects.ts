@@ -15,7 +15,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "./needs.ts"
 
-const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String })
+const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
 /** Entries that the log keeps. */
 export const logLength = 1000

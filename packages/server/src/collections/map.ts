@@ -271,7 +271,7 @@ const partsOf = (
   tableOf: (name: string, key: Wire<unknown>, isUnique: boolean) => Table,
   handleOf: (stub: Stub<any>, isUnique: boolean) => unknown
 ) => {
-  const isUnique = (name: string) => declared[name]!.unique === true
+  const isUnique = (name: string) => Boolean(declared[name]!.unique)
   const calls = Object.entries(declared).flatMap(([name, { key }]) =>
     Object.entries(tableOf(name, wire(key), isUnique(name))).map(
       ([operation, call]) => [`${operation}.${name}`, call] as const

@@ -6,6 +6,7 @@ import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Collection } from "./Collection.ts"
+import type { Placement } from "./Placement.ts"
 import type { CounterCells } from "../counters/CounterCells.ts"
 import type { IndexUpkeep } from "../map/indexUpkeep.ts"
 import type { QueueCells } from "../queue/QueueCells.ts"
@@ -32,6 +33,8 @@ export interface Description {
   readonly store: StoreKey<any> | undefined
   /** `DMap` and `DCounter.byKey`: Schema of the keys. `DSet`: Schema of the elements. */
   readonly key?: Schema.Constraint | undefined
+  /** `DMap` and `DSet`: in which partition each key lives. */
+  readonly placement?: Placement<any> | undefined
   /** Schema of the values. */
   readonly value?: Schema.Constraint | undefined
   /** `DStruct`: Schemas of the fields. */
@@ -43,7 +46,7 @@ export interface Description {
           string,
           {
             readonly key: Schema.Constraint
-            readonly unique?: boolean | undefined
+            readonly unique?: boolean | "perPartition" | undefined
             readonly fields?: ReadonlyArray<string> | undefined
           }
         >

@@ -10,21 +10,38 @@ import type { Collection } from "./Collection.ts"
 import { follow } from "./follow.ts"
 import { firstRow, forPages, type RangePart } from "./inPages.ts"
 import * as Items from "./Items.ts"
+import type { Placement } from "./Placement.ts"
 
 export class KeyedCollection<K, V> {
   readonly name: string
   protected readonly base: Collection<V>
   protected readonly key: KeyOf<K>
+  private readonly placement: Placement<K>
 
-  constructor(base: Collection<V>, key: KeyOf<K>) {
+  constructor(base: Collection<V>, key: KeyOf<K>, placement: Placement<K>) {
     this.name = base.name
     this.base = base
     this.key = key
+    this.placement = placement
   }
 
-  /** Encodes a key of the collection as a key of the store. */
-  protected cellKey(key: K): Key {
+  /** Encodes a key of the collection as a key of the store. An operation takes `cellKey` or `keyToRemove` instead. */
+  protected encode(key: K): Key {
     return this.key.encode(this.base.items, key)
+  }
+
+  /** Returns the key of the store for a read or a write. Throws `StoreError` for a key of another partition. */
+  protected cellKey(tx: TxView, key: K): Key {
+    const cellKey = this.encode(key)
+    this.placement.check(tx, key, cellKey)
+    return cellKey
+  }
+
+  /** Like `cellKey`, but also accepts a key of another partition if its item is here. */
+  protected keyToRemove(tx: TxView, key: K): Key {
+    const cellKey = this.encode(key)
+    this.placement.checkRemoval(tx, key, cellKey)
+    return cellKey
   }
 
   /** Decodes the key of an item. */
@@ -42,12 +59,13 @@ export class KeyedCollection<K, V> {
   }
 
   readonly has = (key: K) =>
-    this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
+    this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(tx, key)) !== undefined)
 
   readonly removeMany = (keys: Iterable<K>) => {
     const removed = forPages(this.base, "removeMany", Array.from(keys), (tx, given) => {
-      const list = given.map((key) => this.cellKey(key))
+      const list = given.map((key) => this.encode(key))
       tx.prefetch(list, [])
+      given.forEach((key, i) => this.placement.checkRemoval(tx, key, list[i]!))
       this.base.beforeRemovals?.(tx, Items.itemsAt(tx, list))
       return list.filter((itemKey) => Items.removeAt(this.base, tx, itemKey))
     })

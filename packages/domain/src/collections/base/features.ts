@@ -10,12 +10,23 @@
  */
 import * as Predicate from "effect/Predicate"
 
-const features = ["authorize", "capacity", "indexes", "migrations", "retry", "timeout", "timeToLive", "totals"] as const
+const features = [
+  "authorize",
+  "capacity",
+  "indexes",
+  "migrations",
+  "partitionBy",
+  "retry",
+  "timeout",
+  "timeToLive",
+  "totals"
+] as const
 
 /** The advice in the error for an option, where there is better advice than to leave it out. */
 const cures: Readonly<Record<string, string>> = {
   authorize: "Check the caller in `run` of a function",
   indexes: "Use DMap.indexed",
+  partitionBy: "Only maps and sets have it. Of other collections, each partition has its own",
   totals: "Use DMap.indexed"
 }
 

@@ -51,6 +51,7 @@ import { checkFeatures } from "../base/features.ts"
 import { forPages, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { KeyedCollection } from "../base/KeyedCollection.ts"
+import { type PartitionBy, Placement } from "../base/Placement.ts"
 import { byFields, type IndexKey } from "./fieldKeys.ts"
 import { formatEntry } from "./IndexCells.ts"
 import { indexHandle } from "./indexReads.ts"
@@ -103,6 +104,16 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
    */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, VS["Type"]>> | undefined
+  /**
+   * Says in which of the `Partitions` an entry lives. A single store ignores it.
+   * - A function returns the partition key of an entry's key, as in `([customer]) => customer`. It must never change
+   *   its results. In any other partition, a read or a write of that key fails with `InvalidInput`.
+   * - `"local"`: each partition has entries of its own, and Weft checks nothing.
+   *
+   * Without the option, all reads and writes by key fail in a partition. Ranges always show what the present partition
+   * has, and you can always remove an entry that is there.
+   */
+  readonly partitionBy?: PartitionBy<KS["Type"]> | undefined
 }
 
 /**
@@ -128,7 +139,7 @@ export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint,
   name: string,
   options: Hint<"For indexes or totals, use DMap.indexed"> & MakeOptions<KS, VS, Id>
 ): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> => {
-  checkFeatures("DMap.make", options, ["migrations", "timeToLive"])
+  checkFeatures("DMap.make", options, ["migrations", "partitionBy", "timeToLive"])
   return build<KS["Type"], VS["Type"]>(name, options, undefined).map
 }
 
@@ -242,7 +253,7 @@ export const indexed = <
   }
   readonly totals: { readonly [N in keyof TS]: MapTotal<IndexKey<TS[N], VS["Type"]>, Id> }
 } => {
-  checkFeatures("DMap.indexed", options, ["indexes", "migrations", "timeToLive", "totals"])
+  checkFeatures("DMap.indexed", options, ["indexes", "migrations", "partitionBy", "timeToLive", "totals"])
   const resolve = (kind: string, given: object = {}) =>
     mapValues(given as Record<string, any>, (each, own) =>
       withKeys(each, options.value, `${kind} ${JSON.stringify(own)} of map ${JSON.stringify(name)}`)
@@ -250,7 +261,7 @@ export const indexed = <
   const declared = { indexes: resolve("index", options.indexes), totals: resolve("total", options.totals) }
   // The cast is right, because `build` refuses every time to live beside totals.
   const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options as MakeOptions<any, any, Id>, declared)
-  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, unique === true))
+  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, Boolean(unique)))
   const totals = mapValues(declared.totals, (_, name) => totalHandle(indexes, name))
   // The casts are right: there is a handle for each index and total of the options, under the same name.
   return Object.assign(map, { by: by as Record<keyof IS, any>, totals: totals as Record<keyof TS, MapTotal<any, any>> })
@@ -314,6 +325,8 @@ export const dropUnusedIndexes = <K, V, R>(
 /** Makes a map, and its indexes and totals if any are declared. */
 const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared: Declarations<K, V> | undefined) => {
   const key = new KeyOf<K>(options.key, `map ${JSON.stringify(name)}`)
+  const globalIndex = Object.entries(declared?.indexes ?? {}).find(([, { unique }]) => unique === true)?.[0]
+  const placement = new Placement<K>(key.label, options.partitionBy, globalIndex)
   // A write computes the index keys of the old and the new value in the middle of an operation, where it can't wait for
   // an effect. So the codec of an indexed map must be synchronous.
   const codec = codecOf(options.value, declared !== undefined)
@@ -342,13 +355,14 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
   const evict = Items.evictionOf(base)
   const indexes = new MapIndexes(base, key, declared)
   const { store, value } = options
-  const map = Object.assign(new Impl<K, V>(base, key, indexes), rangeReads(mapSource(base, key)))
+  const map = Object.assign(new Impl<K, V>(base, key, placement, indexes), rangeReads(mapSource(base, key)))
   return {
     map: Description.withDescription(map, {
       kind: "DMap",
       base,
       store,
       key: options.key,
+      placement,
       value,
       indexes: declared?.indexes,
       totals: declared?.totals,
@@ -363,8 +377,8 @@ type Base<V> = CollectionOf<V>
 class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, keyof RangeReads<K, K, V>> {
   readonly #indexes: MapIndexes<K, V>
 
-  constructor(base: Base<V>, key: KeyOf<K>, indexes: MapIndexes<K, V>) {
-    super(base, key)
+  constructor(base: Base<V>, key: KeyOf<K>, placement: Placement<K>, indexes: MapIndexes<K, V>) {
+    super(base, key, placement)
     this.#indexes = indexes
   }
 
@@ -375,21 +389,21 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
   readonly get = (key: K) =>
     this.base.operation(
       "get",
-      (tx) => this.base.read(tx, this.cellKey(key)),
+      (tx) => this.base.read(tx, this.cellKey(tx, key)),
       this.base.opening,
-      () => ({ keys: [this.cellKey(key)], ranges: [] })
+      () => ({ keys: [this.encode(key)], ranges: [] })
     )
 
   readonly getMany = (keys: Iterable<K>) =>
     forPages(this.base, "getMany", Array.from(keys), (tx, given) => {
-      const cellKeys = given.map((key) => this.cellKey(key))
+      const cellKeys = given.map((key) => this.cellKey(tx, key))
       tx.prefetch(cellKeys, [])
       return this.base.values.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
     })
 
   readonly getVersioned = (key: K) =>
     this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
-      const cellKey = this.cellKey(key)
+      const cellKey = this.cellKey(tx, key)
       return Option.map(this.base.read(tx, cellKey), (value) => ({
         value,
         version: committedVersion(tx, this.name, cellKey)
@@ -398,7 +412,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
 
   readonly set = (key: K, value: V, options?: SetOptions) =>
     this.base.operation("set", (tx) => {
-      const cellKey = this.cellKey(key)
+      const cellKey = this.cellKey(tx, key)
       this.#setAll(tx, [[cellKey, this.base.values.encode(tx, value, cellKey)]], options)
     })
 
@@ -411,7 +425,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
     // So only after this error does the call remove all the old entries first, and then write again.
     const afterRemoval = Effect.gen({ self: this }, function* () {
       yield* this.removeMany(all.map(([key]) => key))
-      yield* this.#setMany([...new Map(all.map((entry) => [this.cellKey(entry[0]), entry])).values()], options)
+      yield* this.#setMany([...new Map(all.map((entry) => [this.encode(entry[0]), entry])).values()], options)
     })
     const again = transact(afterRemoval, this.base.store, { label: `${this.name}.setMany` })
     return Effect.catchReason(written, "StoreError", "NotUnique", () => again)
@@ -420,7 +434,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
   #setMany(entries: ReadonlyArray<readonly [K, V]>, options: SetOptions | undefined) {
     const written = forPages(this.base, "setMany", entries, (tx, given) => {
       const writes = this.base.values.convertAll(given, ([key, value]) => {
-        const cellKey = this.cellKey(key)
+        const cellKey = this.cellKey(tx, key)
         return makePair(cellKey, this.base.values.encode(tx, value, cellKey))
       })
       this.#setAll(tx, writes, options)
@@ -445,7 +459,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
 
   readonly getAndSet = (key: K, value: V, options?: SetOptions) =>
     this.base.operation("getAndSet", (tx) => {
-      const cellKey = this.cellKey(key)
+      const cellKey = this.cellKey(tx, key)
       this.#indexes.assumeNew(tx, cellKey)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
@@ -456,7 +470,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
 
   readonly getOrSet = (key: K, value: () => V, options?: SetOptions) =>
     this.base.operation("getOrSet", (tx) => {
-      const cellKey = this.cellKey(key)
+      const cellKey = this.cellKey(tx, key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored, cellKey)
       if (current !== undefined) return this.base.values.decode(tx, current, cellKey)
@@ -469,7 +483,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
   readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) =>
     this.base.operation("compareAndSet", (tx) => {
       if (expected !== "empty") wholeNumber("The expected version", expected)
-      const cellKey = this.cellKey(key)
+      const cellKey = this.cellKey(tx, key)
       if (expected === "empty") this.#indexes.assumeNew(tx, cellKey)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored, cellKey)
@@ -497,12 +511,12 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
   /** Makes an operation that reads one entry in order to write it. `stored` may have expired. */
   #change<A>(label: string, key: K, change: (tx: TxView, cellKey: Key, stored: Value | undefined) => A) {
     const run = (tx: TxView) => {
-      const cellKey = this.cellKey(key)
+      const cellKey = label === "remove" ? this.keyToRemove(tx, key) : this.cellKey(tx, key)
       return change(tx, cellKey, this.#indexes.readToWrite(tx, cellKey))
     }
     // `firstReads` tells the engine which key to fetch before the operation runs. With indexes it is left out, because
     // `readToWrite` fetches that key together with others.
-    const firstReads = this.#indexes.declared.length > 0 ? undefined : () => ({ keys: [this.cellKey(key)], ranges: [] })
+    const firstReads = this.#indexes.declared.length > 0 ? undefined : () => ({ keys: [this.encode(key)], ranges: [] })
     return this.base.operation(label, run, this.base.opening, firstReads)
   }
 

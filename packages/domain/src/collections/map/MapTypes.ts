@@ -652,8 +652,11 @@ export interface IndexOptions<D, K, V> {
    * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. `get` then
    * fails with `NotUnique`. Other reads return them all, so you can change or remove them. `weft set` refuses to write
    * to a map with a unique index.
+   *
+   * A partition can't see the entries of the others, so `Partitions` refuse a map with `true`. `"perPartition"` says
+   * that the index need only be unique within each. In a single store, both mean the same.
    */
-  readonly unique?: boolean | undefined
+  readonly unique?: boolean | "perPartition" | undefined
 }
 
 /**
@@ -742,7 +745,7 @@ export interface UniqueIndex<in out I, in out K, in out V, out R = Store> extend
 }
 
 /** The handle of an index whose option `unique` has the type `U`. */
-export type IndexOf<U, I, K, V, R> = U extends true ? UniqueIndex<I, K, V, R> : MapIndex<I, K, V, R>
+export type IndexOf<U, I, K, V, R> = U extends true | "perPartition" ? UniqueIndex<I, K, V, R> : MapIndex<I, K, V, R>
 
 /**
  * Declares a total: how many entries have each key, and the sum of their amounts. Its keys are declared as those of an

@@ -51,6 +51,7 @@ export type Mailbox = ReturnType<typeof make>
 
 export const make = (name: string) => {
   const requests = DMap.indexed(`${name}/requests`, {
+    partitionBy: "local",
     key: Schema.BigInt,
     value: StoredRequest,
     indexes: {
@@ -67,8 +68,13 @@ export const make = (name: string) => {
       }
     }
   })
-  const chunks = DMap.make(`${name}/chunks`, { key: Schema.Tuple([Schema.BigInt, Schema.Int]), value: Json })
+  const chunks = DMap.make(`${name}/chunks`, {
+    key: Schema.Tuple([Schema.BigInt, Schema.Int]),
+    value: Json,
+    partitionBy: "local"
+  })
   const inbox = DMap.make(`${name}/inbox`, {
+    partitionBy: "local",
     key: Schema.Tuple([Schema.String, Schema.Number, Schema.BigInt]),
     value: InboxEntry
   })

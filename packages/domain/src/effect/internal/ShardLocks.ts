@@ -38,8 +38,8 @@ export class ShardLocks {
 
   constructor(name: string, sessions: RunnerSessions) {
     this.sessions = sessions
-    this.runners = DMap.make(`${name}/runners`, { key: Schema.String, value: Registered })
-    this.shards = DMap.make(`${name}/shards`, { key: Schema.String, value: Schema.String })
+    this.runners = DMap.make(`${name}/runners`, { key: Schema.String, value: Registered, partitionBy: "local" })
+    this.shards = DMap.make(`${name}/shards`, { key: Schema.String, value: Schema.String, partitionBy: "local" })
   }
 
   /** The registered runners that live, by address. */

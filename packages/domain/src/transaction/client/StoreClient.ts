@@ -87,6 +87,14 @@ export const withDefaults = (given: Partial<EngineOptions> = {}): EngineOptions 
   return { ...defaultOptions, ...options }
 }
 
+/** Which of several partitions a store is. */
+export interface Partition {
+  readonly count: number
+  readonly index: number
+  /** Its name in messages, such as `partition 3 of "Shards"`. */
+  readonly label: string
+}
+
 /** An open store, as the parts of its engine use it. */
 export class StoreClient {
   readonly backend: Backend["Service"]
@@ -102,8 +110,8 @@ export class StoreClient {
    * send.
    */
   private readonly background: Scope.Closeable = Scope.makeUnsafe()
-  /** How messages name the store, if it is a partition. */
-  partitionLabel: string | undefined = undefined
+  /** Set if `Partitions` provides the store. */
+  partition: Partition | undefined = undefined
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
   /** Fails with `closedError` when the store is closed, so that waits can race against it. */

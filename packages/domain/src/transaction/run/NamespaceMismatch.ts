@@ -1,7 +1,7 @@
 /** The defect of an operation that runs inside a transaction of another store, or of another partition. */
 
 interface Labelled {
-  readonly partitionLabel: string | undefined
+  readonly partition: { readonly label: string } | undefined
 }
 
 /** A collection of another store was used inside a transaction. Nothing was read or written there. */
@@ -9,8 +9,8 @@ export class NamespaceMismatch extends Error {
   readonly _tag = "NamespaceMismatch"
   constructor(label: string, store: string, used?: Labelled, current?: Labelled) {
     super(
-      used?.partitionLabel !== undefined && current?.partitionLabel !== undefined
-        ? `"${label}" uses ${used.partitionLabel}, but the current transaction runs in ${current.partitionLabel}. ` +
+      used?.partition !== undefined && current?.partition !== undefined
+        ? `"${label}" uses ${used.partition.label}, but the current transaction runs in ${current.partition.label}. ` +
             `A transaction stays in one partition, so nothing was written. Give data that changes together the same partition key, or reach the other partition with a job (\`send\`).`
         : `"${label}" belongs to another store ("${store}" as provided here) than the current transaction. ` +
             `A transaction can use only one store. Move the operation out of it, or provide the same store to both.`

@@ -64,8 +64,12 @@ export class DataWaits {
   constructor(executions: Executions) {
     const { NullOr, String } = Schema
     this.executions = executions
-    this.watchers = DMap.make(`${executions.name}/watchers`, { key: String, value: NullOr(String) })
-    this.waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref })
+    this.watchers = DMap.make(`${executions.name}/watchers`, {
+      key: String,
+      value: NullOr(String),
+      partitionBy: "local"
+    })
+    this.waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref, partitionBy: "local" })
   }
 
   /** Ends the probes of a wait, in whichever process they are. Each run does this first. */

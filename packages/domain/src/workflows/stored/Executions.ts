@@ -113,12 +113,16 @@ export class Executions {
   constructor(name: string, limits: Limits = {}) {
     const { Finite, String, Tuple } = Schema
     this.name = name
-    const entries = { key: Tuple([String, String, Kind, String]), value: Entry }
+    const entries = { key: Tuple([String, String, Kind, String]), value: Entry, partitionBy: "local" } as const
     this.journal = DMap.make(`${name}/journal`, entries)
     this.inbox = DMap.make(`${name}/inbox`, entries)
-    this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
-    this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
-    this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
+    this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry, partitionBy: "local" })
+    this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry, partitionBy: "local" })
+    this.ended = DMap.make(`${name}/ended`, {
+      key: Tuple([String, Finite, String]),
+      value: Ending,
+      partitionBy: "local"
+    })
     this.limits = limits
   }
 

@@ -31,7 +31,7 @@ const entriesOf = (store: StoreKey<any>) => {
   let map = maps.get(store)
   if (map === undefined) {
     const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * deduplicationMillis }
-    maps.set(store, (map = DMap.make(`${reserved}pipelines`, options)))
+    maps.set(store, (map = DMap.make(`${reserved}pipelines`, { ...options, partitionBy: "local" })))
   }
   return map
 }

@@ -61,7 +61,13 @@ export const lastCallsOf = (store: StoreKey<any>): Entries => {
   let map = maps.get(store)
   if (map === undefined) {
     const timeToLive = 2 * deduplicationMillis
-    map = DMap.make(`${reserved}calls`, { key: Schema.String, value: Schema.String, store, timeToLive })
+    map = DMap.make(`${reserved}calls`, {
+      key: Schema.String,
+      value: Schema.String,
+      store,
+      timeToLive,
+      partitionBy: "local"
+    })
     maps.set(store, map)
   }
   return map
