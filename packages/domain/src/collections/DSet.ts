@@ -198,7 +198,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 ): DSet<S["Type"], Id> => {
   checkFeatures("DSet.make", options, ["partitionBy", "timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
-  const placement = new Placement(key.label, options.partitionBy)
+  const placement = new Placement(key, options.partitionBy)
   const { store, timeToLive } = options
   const hooks: Hooks = {
     evict: eviction(() => evict),

@@ -33,7 +33,7 @@ const interval = "30 seconds"
 const stillBuilding = ({ engine }: StoreShape) =>
   storeError(
     new Unavailable({
-      message: `The Layer of ${engine.partitionLabel} is still being built after ${maxWaitSeconds} seconds. Nothing was done there. While a partition's Layer is built, it can't wait for get, at, all or merge. Use the Store that it is given, use send, or fork that work.`
+      message: `The Layer of ${engine.partition!.label} is still being built after ${maxWaitSeconds} seconds. Nothing was done there. While a partition's Layer is built, it can't wait for get, at, all or merge. Use the Store that it is given, use send, or fork that work.`
     })
   )
 

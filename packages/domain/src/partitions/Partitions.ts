@@ -17,12 +17,14 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
 import { isOutage } from "../backend/errors.ts"
 import { wholeNumber, wholeOption } from "../backend/input/numbers.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { ServicesOf } from "../collections/base/Description.ts"
 import { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
@@ -30,11 +32,14 @@ import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
 import { buildOnStore, type LayerOption } from "../store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../store/Store.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import { copyFrom } from "./copy/copyFrom.ts"
+import type { Collections, CopyOptions, CopySummary } from "./copy/CopyTypes.ts"
 import * as PartitionLayers from "./PartitionLayers.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
 
 export { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
+export type { CopyOptions, CopyProgress, CopySummary } from "./copy/CopyTypes.ts"
 
 /** Options of `Service`. */
 export interface Options<E, R, S = never, E2 = never, R2 = never> {
@@ -143,6 +148,24 @@ export interface PartitionsClass<
     handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<B2, X, R3> & NoPromise<B2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store | S>>
+  /**
+   * Copies a store, or other partitions, into these. They must have no collections, and nobody may write to the source.
+   * Values keep their Schema and their expiry time. The call opens all stores itself, and builds no option `layer`.
+   *
+   * Until the copy is complete, these partitions refuse all other processes. If it fails or is killed, call it again:
+   * it keeps what it has written, as far as the source is still the same.
+   *
+   * - Errors: `InvalidInput`, before anything is written, with a list of all that is neither placed nor named in
+   *   `leave`. Jobs, workflows, stored outcomes, tuple spaces, latches and barriers can't be placed. Also `InvalidInput`
+   *   if two partitions of the source have the same key of a map, or if it notices a writer.
+   * - Cost: reads the source three times, and writes each entry once. Indexes are built at their first use.
+   */
+  readonly copyFrom: <E2, R2, const C extends Collections = [], const P extends Collections = []>(
+    source: Layer.Layer<Backend, E2, R2> | Pick<PartitionsClass<any, any, E2, R2, any, any>, "openStores">,
+    options: CopyOptions<C, P>
+  ) => Effect.Effect<CopySummary, E | E2 | StoreError, R | R2 | Exclude<ServicesOf<C[number] | P[number]>, Store>>
+  /** Internal: opens the stores, without the option `layer`. */
+  readonly openStores: Effect.Effect<PartitionStores.PartitionStores<E>, E | StoreError, R | Scope.Scope>
 }
 
 const maxCount = 1024
@@ -190,7 +213,8 @@ export const Service =
     const tag = Context.Service<Self, Partitions<E, S>>()(id)
     const servicesAt = (index: number) => Effect.flatMap(tag, (all) => all.servicesAt(index))
     const layerAt = (index: () => number) => Layer.effectContext(Effect.flatMap(checked(index), servicesAt))
-    const opened = PartitionStores.make(id, count, (index) => Store.layer(backend(index), options.store))
+    const storeOf = (index: number) => Store.layer(backend(index), options.store)
+    const opened = PartitionStores.make(id, count, storeOf)
     const withLayers = Effect.fnUntraced(function* (stores: PartitionStores.PartitionStores<E>) {
       const shared = { stores, relay: new Relay(stores) }
       // Without the option, `S` is `never`.
@@ -234,7 +258,9 @@ export const Service =
         Effect.flatMap(Effect.all([tag, checked(() => indexOf(key, count))]), ([{ relay }, target]) =>
           relay.send(jobs, target, value)
         ),
-      worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given))
+      worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given)),
+      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>),
+      openStores: opened
     }
     return Object.assign(tag, statics)
   }

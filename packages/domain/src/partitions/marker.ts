@@ -5,13 +5,17 @@
  *
  * The first process marks partition 0, then the others, and then records in partition 0 that all are marked. From then
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
+ *
+ * `copyFrom` closes partition 0 first and opens it last. So no process starts on a set that has only some of its data.
  */
 import * as Effect from "effect/Effect"
 import { hasData } from "../admin/backup/Restorer.ts"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { auditLog, partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
+import { keysBelow, readSchemas, schemasPrefix } from "../schema/SchemaRecords.ts"
 import { partitionChecks, refuseDuringRestore } from "../store/restoreMarker.ts"
 import { Store } from "../store/Store.ts"
 import type * as Client from "../transaction/client/StoreClient.ts"
@@ -26,6 +30,8 @@ export interface Marker {
   readonly index: number
   /** Only in partition 0, until all others are marked. */
   readonly isNew?: true
+  /** Set while `copyFrom` fills the partition: the client id of its latest run. */
+  readonly filledBy?: string
 }
 
 /** A store, and the partition that this process takes it for. */
@@ -48,11 +54,14 @@ const markerIn = (tx: TxView): Marker | undefined => {
   return storedMarker(tx)
 }
 
-const run = <A>({ store }: Partition, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
+/** Runs one transaction in a store. */
+export const runIn = <A>(store: StoreShape, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
   Effect.provideService(Operation.make(Store, "partition", step), Store, store)
 
+const run = <A>({ store }: Partition, step: (tx: TxView) => A) => runIn(store, step)
+
 /** Throws `StoreError` (`InvalidInput`) unless the marker is that of the partition. */
-const check = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
+const checkIdentity = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
   const { count, index } = partition
   if (marker === undefined)
     throw refusal(partition, "is no partition, but others are in use", "Check its address, or restore its backup")
@@ -60,13 +69,19 @@ const check = (partition: Partition, marker: Marker | undefined, set: string | u
     throw refusal(
       partition,
       `is one of ${marker.count} partitions, but this process has ${count}`,
-      `Set count to ${marker.count}. To grow, move partitions to more servers`
+      `Set count to ${marker.count}. To grow, move partitions to more servers, or fill new ones with copyFrom`
     )
   if (marker.index !== index)
     throw refusal(partition, `is partition ${marker.index}`, "Check the order of the addresses")
   if (set !== undefined && marker.set !== set)
     throw refusal(partition, "belongs to another set of partitions than the others", "Check the addresses")
   return marker
+}
+
+/** Like `checkIdentity`, and also refuses a partition that a copy has not filled yet. */
+const check = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
+  if (marker?.filledBy === undefined) return checkIdentity(partition, marker, set)
+  throw refusal(partition, "is being filled by copyFrom", "Wait for the end of that copy. If it was stopped, run it again")
 }
 
 /** Fails with `InvalidInput` unless the store is this partition of `set`. */
@@ -97,7 +112,7 @@ const refuseData = (partition: Partition, tx: TxView): void => {
     throw refusal(
       partition,
       "has data, but is no partition",
-      "Begin with empty stores, and copy each key to its partition"
+      "Begin with empty stores, and fill them with copyFrom"
     )
 }
 
@@ -134,4 +149,58 @@ export const establish = Effect.fnUntraced(function* (
   // All partitions are marked now, so `isNew` is removed from the marker of partition 0.
   if (isNew) yield* run(first, (tx) => tx.set(partitionMarker, jsonValue(marker)))
   return marker.set
+})
+
+/** The cells in which `copyFrom` keeps its progress (`copy/fill.ts`). */
+export const checkpoints = keysBelow(partitionMarker + encodePart("copy"))
+
+/** Fails with `InvalidInput` if a store is a partition. A copy of it alone would lack the keys of the others. */
+export const refusePartition = (store: StoreShape): Effect.Effect<void, StoreError> =>
+  runIn(store, (tx) => {
+    if (markerIn(tx) !== undefined)
+      throw invalidInput("The source of copyFrom is one of several partitions. Nothing was copied. Pass their class")
+  })
+
+/** Checks that `copyFrom` may fill the partitions. Returns the effect that closes them for all other processes. */
+export const prepareFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition>) {
+  const first = yield* run(all[0]!, markerIn)
+  const set = first?.set ?? all[0]!.store.engine.clientId
+  const checkEmpty = (partition: Partition, tx: TxView) => {
+    const marker = markerIn(tx)
+    if (marker === undefined) return refuseData(partition, tx)
+    if (checkIdentity(partition, marker, set).filledBy !== undefined) return
+    // An earlier run was killed while it opened the partitions.
+    if (first?.filledBy !== undefined && tx.range({ ...checkpoints, limit: 1 }).length > 0) return
+    if (readSchemas(tx, schemasPrefix).some(({ name }) => name !== auditLog))
+      throw refusal(partition, "has collections, of an application or of a complete copy", "Copy into empty stores")
+  }
+  const close = (partition: Partition) =>
+    run(partition, (tx) => {
+      checkEmpty(partition, tx)
+      const { count, index, store } = partition
+      tx.set(partitionMarker, jsonValue({ set, count, index, filledBy: store.engine.clientId } satisfies Marker))
+    })
+  yield* Effect.forEach(all, (each) => run(each, (tx) => checkEmpty(each, tx)), unbounded)
+  return { close: Effect.andThen(close(all[0]!), Effect.forEach(all.slice(1), close, unbounded)) }
+})
+
+/** Runs a transaction of `copyFrom`. Fails if a later run has taken over. */
+export const fillStep = <A>(partition: Partition, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
+  run(partition, (tx) => {
+    if (markerIn(tx)?.filledBy === partition.store.engine.clientId) return step(tx)
+    throw refusal(partition, "was taken over by another run of copyFrom", "Wait for the end of that run")
+  })
+
+/** Opens the partitions that `copyFrom` has filled. */
+export const endFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition>) {
+  const open = (partition: Partition) =>
+    fillStep(partition, (tx) => {
+      const { count, index, set } = storedMarker(tx)!
+      tx.set(partitionMarker, jsonValue({ set, count, index } satisfies Marker))
+    })
+  yield* Effect.forEach(all.slice(1), open, unbounded)
+  yield* open(all[0]!)
+  // The copy is complete, so a failure must not say otherwise. A checkpoint that stays does no harm.
+  const forget = (each: Partition) => Effect.ignore(run(each, (tx) => tx.deleteRange(checkpoints.start, checkpoints.end)))
+  yield* Effect.forEach(all, forget, unbounded)
 })

@@ -144,7 +144,8 @@ const sourceOf = (collection: PreparedCollection, cells: ReadonlyArray<Item>): S
 const readLine = ({ layout }: Source, { cell: { value }, key }: Entry, nowMillis: number): Line | undefined =>
   orCorrupt(key, () => (isExpired(value, nowMillis) ? layout.readExpired?.(key) : layout.read({ key, value })))
 
-const textOf = ({ base, layout, numbers, schemas }: Source, line: Line): string => {
+/** Returns the number that the schema of a line has in the export. Throws `StoreError` (`Undecodable`). */
+export const schemaOfLine = ({ base, layout, numbers, schemas }: Source, line: Line): number => {
   const path = "value" in line ? layout.pathOf?.(line) : undefined
   const stored: number | undefined =
     path === undefined ? line["schema"] : schemaNumberOf((line["value"] as Value).bytes)
@@ -154,6 +155,13 @@ const textOf = ({ base, layout, numbers, schemas }: Source, line: Line): string 
     const message = `A value of ${key} was written under schema number ${stored}, which is missing or was dropped. It is unchanged. Overwrite or remove it`
     throw undecodable(message, { key })
   }
+  return number
+}
+
+const textOf = (source: Source, line: Line): string => {
+  const { base, layout, schemas } = source
+  const path = "value" in line ? layout.pathOf?.(line) : undefined
+  const number = schemaOfLine(source, line)
   const fields =
     path === undefined ? line : { ...line, value: schemas.textOf(number)!.toJson(line["value"], path, base.items) }
   const json = orCorrupt(base.items, () => lineCodecOf(layout.schemaOf(line)).encode(fields) as Line)

@@ -16,6 +16,8 @@ import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { readStored } from "../../schema/SchemaRecords.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { Partition } from "../../transaction/client/StoreClient.ts"
+import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
@@ -82,6 +84,8 @@ export class Importer {
   /** All lines up to this one are stored. */
   private lastStoredLine = 0
   private hasEnded = false
+  /** Set if the store is a partition. */
+  private partition: Partition | undefined
 
   constructor(collections: ReadonlyArray<PreparedCollection>, options: ImportOptions) {
     this.collections = new Map(collections.map((collection) => [collection.base.name, collection]))
@@ -138,7 +142,7 @@ export class Importer {
       }
       if ("collection" in json) return yield* this.beginCollection(json["collection"])
       if (this.source === undefined) return yield* this.fail("belongs to no collection")
-      const checked = yield* Effect.mapError(this.source.read(json), (why) => this.error(why))
+      const checked = yield* Effect.mapError(this.source.read(json, this.partition), (why) => this.error(why))
       if (this.options.dryRun === true) return
       this.pending.push({ ...checked, number: this.lineNumber, index: this.lineCount++ })
       this.pendingCharacters += text.length
@@ -185,6 +189,8 @@ export class Importer {
     const { base } = collection
     return operation(collection, (tx) => {
       schemas.checkAgainst(readStored(tx, base.name))
+      this.partition = engineIn(tx).partition
+      collection.description.placement?.checkDeclared(tx)
       if (this.options.replace === true) return
       for (const start of [base.items, base.index, InboxCells.cellsOf(base.name).start]) {
         if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
@@ -205,34 +211,9 @@ export class Importer {
       this.lineCount = 0
       if (this.options.dryRun === true) return
       yield* operation(source.collection, (tx) => source.schemas.register(tx))
-      yield* this.clear(source.collection)
+      yield* clearCollection(source.collection)
       this.lastStoredLine = this.lineNumber
     })
-  }
-
-  /**
-   * Removes all cells of a collection. That includes those which the public `clear` of a collection would keep. Only
-   * the list of a map's indexes stays, so that running processes go on maintaining these indexes.
-   *
-   * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
-   * so they go first, and no step leaves an entry without its index cells.
-   */
-  private clear(collection: PreparedCollection): Effect.Effect<void, StoreError, any> {
-    const { base } = collection
-    const { end, start } = keysOf(base.name)
-    const step = (limit: number) =>
-      operation(collection, (tx) => {
-        const kept = generationsKey(base.meta)
-        const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
-        const hasMore = spans.some((span) => {
-          const cells = tx.range({ ...span, limit, reverse: true })
-          if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
-          return cells.length === limit
-        })
-        if (base.registration.description.kind === "DMap") new IndexRecords(base).abandon(tx, !hasMore)
-        return hasMore
-      })
-    return Effect.asVoid(Effect.repeat(inSmallSteps(maxClearedCells, step), { while: (hasMore) => hasMore }))
   }
 
   /** Stores the lines that wait. */
@@ -294,6 +275,31 @@ export class Importer {
  */
 const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
   Operation.make(base.store, "import", run)
+
+/**
+ * Removes all cells of a collection. That includes those which the public `clear` of a collection would keep. Only
+ * the list of a map's indexes stays, so that running processes go on maintaining these indexes.
+ *
+ * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
+ * so they go first, and no step leaves an entry without its index cells.
+ */
+export const clearCollection = (collection: PreparedCollection): Effect.Effect<void, StoreError, any> => {
+  const { base } = collection
+  const { end, start } = keysOf(base.name)
+  const step = (limit: number) =>
+    operation(collection, (tx) => {
+      const kept = generationsKey(base.meta)
+      const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
+      const hasMore = spans.some((span) => {
+        const cells = tx.range({ ...span, limit, reverse: true })
+        if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
+        return cells.length === limit
+      })
+      if (base.registration.description.kind === "DMap") new IndexRecords(base).abandon(tx, !hasMore)
+      return hasMore
+    })
+  return Effect.asVoid(Effect.repeat(inSmallSteps(maxClearedCells, step), { while: (hasMore) => hasMore }))
+}
 
 const notEmpty = (name: string): StoreError =>
   invalidInput(

@@ -9,6 +9,7 @@ import { NeedsEffect } from "../../schema/Codec.ts"
 import { Comparison, type Verdict } from "../../schema/Comparison.ts"
 import { sortable } from "../../schema/keyOrder.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
+import type { Partition } from "../../transaction/client/StoreClient.ts"
 import type { ExportedSchemas } from "./ExportedSchemas.ts"
 import { lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
 import type { Line } from "./Layout.ts"
@@ -70,8 +71,8 @@ export class LineReader {
     return refused?.mismatch?.reason.message
   }
 
-  read({ schema = this.schemas.current, ...json }: Line): Effect.Effect<CheckedLine, string, any> {
-    const { base, layout } = this.collection
+  read({ schema = this.schemas.current, ...json }: Line, partition: Partition | undefined): Effect.Effect<CheckedLine, string, any> {
+    const { base, description, layout } = this.collection
     const text = typeof schema === "number" ? this.schemas.textOf(schema) : undefined
     if (text === undefined) return Effect.fail("names a schema that the first line does not have")
     const decoded = lineCodecOf(layout.schemaOf(json)).decode(json)
@@ -80,7 +81,11 @@ export class LineReader {
     if (layout.keyOf !== undefined && !this.keyTests.some((fits) => fits(layout.keyOf!(line)))) {
       return Effect.fail("has a key that does not fit its Schema")
     }
-    const key = Result.try(() => layout.cellOf?.(line) ?? base.items)
+    const key = Result.try(() => {
+      const cell = layout.cellOf?.(line) ?? base.items
+      if (partition !== undefined) description.placement?.checkCell(partition, cell, base.items.length)
+      return cell
+    })
     if (Result.isFailure(key)) return Effect.fail(`can't be stored: ${messageOf(key.failure)}`)
     const path = "value" in line ? layout.pathOf?.(line) : undefined
     if (path === undefined) return Effect.succeed({ line, schema, bytes: undefined })

@@ -9,6 +9,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
+import type { KeyOf } from "../../schema/Key.ts"
 import type { Partition } from "../../transaction/client/StoreClient.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
@@ -33,17 +34,17 @@ export const indexOf = (key: PartitionKey, count: number): number => {
 
 export class Placement<K> {
   readonly partitionBy: PartitionBy<K> | undefined
-  private readonly label: string
+  private readonly keys: KeyOf<K>
   private readonly globalIndex: string | undefined
 
   /**
-   * `label` names the map or set in messages. `globalIndex` is an index that claims to be unique among all entries.
+   * `globalIndex` is an index that claims to be unique among all entries.
    * Throws `RangeError` for an invalid `partitionBy`.
    */
-  constructor(label: string, partitionBy: PartitionBy<K> | undefined, globalIndex?: string) {
+  constructor(keys: KeyOf<K>, partitionBy: PartitionBy<K> | undefined, globalIndex?: string) {
     if (partitionBy !== undefined && partitionBy !== "local" && typeof partitionBy !== "function")
-      throw new RangeError(`The option \`partitionBy\` of ${label} must be a function of the key, or "local"`)
-    this.label = label
+      throw new RangeError(`The option \`partitionBy\` of ${keys.label} must be a function of the key, or "local"`)
+    this.keys = keys
     this.partitionBy = partitionBy
     this.globalIndex = globalIndex
   }
@@ -52,12 +53,12 @@ export class Placement<K> {
   get refusal(): StoreError | undefined {
     if (this.partitionBy === undefined)
       return invalidInput(
-        `The ${this.label} does not say in which partition its entries live. Nothing was read or written. ` +
+        `The ${this.keys.label} does not say in which partition its entries live. Nothing was read or written. ` +
           'Give it the option `partitionBy`: a function of the key, such as `(key) => key`, or "local" if each partition has entries of its own'
       )
     if (this.globalIndex === undefined) return undefined
     return invalidInput(
-      `The index ${JSON.stringify(this.globalIndex)} of ${this.label} is unique, but a partition can't see the entries of the others. Nothing was read or written. ` +
+      `The index ${JSON.stringify(this.globalIndex)} of ${this.keys.label} is unique, but a partition can't see the entries of the others. Nothing was read or written. ` +
         'If that is enough, write `unique: "perPartition"`. Otherwise claim each value in a map that is partitioned by it (docs/guide/partitions.md)'
     )
   }
@@ -76,7 +77,20 @@ export class Placement<K> {
     if (error !== undefined && tx.get(cellKey) === undefined) throw error
   }
 
-  errorIn({ count, index, label }: Partition, key: K, cellKey: Key): StoreError | undefined {
+  /** Like `check`, for a key that is encoded from `offset` on. */
+  checkCell(partition: Partition, cellKey: Key, offset: number): void {
+    if (this.partitionBy === "local") return
+    const error = this.errorIn(partition, this.keys.decode(cellKey, offset), cellKey)
+    if (error !== undefined) throw error
+  }
+
+  /** Throws `refusal` if the store is a partition. */
+  checkDeclared(tx: TxView): void {
+    const error = engineIn(tx).partition && this.refusal
+    if (error !== undefined) throw error
+  }
+
+  private errorIn({ count, index, label }: Partition, key: K, cellKey: Key): StoreError | undefined {
     const { partitionBy, refusal } = this
     if (refusal !== undefined || typeof partitionBy !== "function") return refusal
     const home = indexOf(partitionBy(key), count)

@@ -260,8 +260,8 @@ export const indexed = <
     )
   const declared = { indexes: resolve("index", options.indexes), totals: resolve("total", options.totals) }
   // The cast is right, because `build` refuses every time to live beside totals.
-  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options as MakeOptions<any, any, Id>, declared)
-  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, Boolean(unique)))
+  const { indexes, map, placement } = build<KS["Type"], VS["Type"]>(name, options as MakeOptions<any, any, Id>, declared)
+  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, Boolean(unique), placement))
   const totals = mapValues(declared.totals, (_, name) => totalHandle(indexes, name))
   // The casts are right: there is a handle for each index and total of the options, under the same name.
   return Object.assign(map, { by: by as Record<keyof IS, any>, totals: totals as Record<keyof TS, MapTotal<any, any>> })
@@ -326,7 +326,7 @@ export const dropUnusedIndexes = <K, V, R>(
 const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared: Declarations<K, V> | undefined) => {
   const key = new KeyOf<K>(options.key, `map ${JSON.stringify(name)}`)
   const globalIndex = Object.entries(declared?.indexes ?? {}).find(([, { unique }]) => unique === true)?.[0]
-  const placement = new Placement<K>(key.label, options.partitionBy, globalIndex)
+  const placement = new Placement(key, options.partitionBy, globalIndex)
   // A write computes the index keys of the old and the new value in the middle of an operation, where it can't wait for
   // an effect. So the codec of an indexed map must be synchronous.
   const codec = codecOf(options.value, declared !== undefined)
@@ -368,7 +368,8 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
       totals: declared?.totals,
       indexUpkeep: new IndexUpkeep(indexes)
     }),
-    indexes
+    indexes,
+    placement
   }
 }
 

@@ -1,0 +1,53 @@
+/** The options and the result of `copyFrom` in `Partitions.ts`. */
+import type * as Effect from "effect/Effect"
+import type { PartitionKey } from "../../collections/base/Placement.ts"
+import type { ByKey } from "../../collections/DCounter.ts"
+import type { DList } from "../../collections/DList.ts"
+import type { DSet } from "../../collections/DSet.ts"
+import type { DMap } from "../../collections/map/DMap.ts"
+import type { DQueue } from "../../collections/queue/DQueue.ts"
+
+export type Collections = ReadonlyArray<{ readonly name: string }>
+
+/** A key and a value of a map, an element of a set, a key of counters, or an item of a list or a queue. */
+type EntryOf<C> =
+  C extends DMap<infer K, infer V, any>
+    ? readonly [key: K, value: V]
+    : C extends DSet<infer A, any> | ByKey<infer A, any> | DList<infer A, any> | DQueue<infer A, any>
+      ? A
+      : never
+
+/** Options of `copyFrom`. For each collection of the source, `leave` counts first, and then the others in this order. */
+export interface CopyOptions<C extends Collections, P extends Collections> {
+  /** The maps and sets whose `partitionBy` is a function. */
+  readonly collections?: C | undefined
+  /**
+   * Pairs of a collection and a function that returns the partition key of an entry, as in
+   * `[orders, ([_id, order]) => order.customer]`. For maps, sets, lists, queues and `DCounter.byKey`.
+   */
+  readonly byEntry?: { readonly [I in keyof P]: readonly [P[I], (entry: EntryOf<P[I]>) => PartitionKey] } | undefined
+  /** Returns where a whole collection goes: a partition key, the index of a partition, or `undefined` if you don't know. */
+  readonly byName?: ((name: string) => PartitionKey | { readonly index: number } | undefined) | undefined
+  /** The names of what stays behind. */
+  readonly leave?: ReadonlyArray<string> | undefined
+  /** Called after each page of entries. */
+  readonly onProgress?: ((progress: CopyProgress) => Effect.Effect<void>) | undefined
+}
+
+/** How far `copyFrom` is. It reads the source once in each phase. */
+export interface CopyProgress {
+  readonly phase: "check" | "copy" | "verify"
+  readonly collection: string
+  /** The entries of all collections that this phase has handled. */
+  readonly entries: number
+  /** `undefined` in the phase `check`, which counts them. */
+  readonly total: number | undefined
+}
+
+/** What `copyFrom` has done. */
+export interface CopySummary {
+  /** The number of entries of each collection that is now in the partitions. */
+  readonly copied: Readonly<Record<string, number>>
+  /** The names in `leave` under which the source has something. */
+  readonly left: ReadonlyArray<string>
+}

@@ -1,0 +1,149 @@
+/**
+ * Writes one collection into the new partitions, for `copyFrom`.
+ *
+ * Each step also stores a checkpoint: how many entries of the collection this partition has got, and their digest. After
+ * a kill, the copy reads the source again and skips these entries. If their digest differs, the source has changed
+ * meanwhile, and the collection is cleared and copied anew.
+ */
+import * as Effect from "effect/Effect"
+import * as Predicate from "effect/Predicate"
+import * as Stream from "effect/Stream"
+import { schemaOfLine, type Source } from "../../admin/archive/Exporter.ts"
+import { prepareCollections } from "../../admin/archive/exportFormat.ts"
+import { clearCollection, Importer } from "../../admin/archive/Importer.ts"
+import type { Line } from "../../admin/archive/Layout.ts"
+import { forArchive } from "../../admin/Catalog.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Part } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { formatEntry } from "../../core/keys/KeyDecode.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import { Value } from "../../core/values/Value.ts"
+import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import { StepLimit } from "../../store/StepLimit.ts"
+import { Store } from "../../store/Store.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { checkpoints, fillStep, type Partition } from "../marker.ts"
+import type { Page, Stored } from "./Sources.ts"
+
+interface Checkpoint extends Stored {
+  readonly entries: number
+  readonly digest: number
+}
+
+const isValue = (field: unknown): field is Value => Predicate.hasProperty(field, "bytes")
+
+/** Returns the digest of some lines and one more. */
+export const digestAfter = (digest: number, line: Line): number => {
+  const textOf = (field: unknown) => encodePart((isValue(field) ? field.bytes : field) as Part)
+  return murmur3(`${digest} ${Object.entries(line).flatMap(([name, field]) => [name, textOf(field)])}`)
+}
+
+/** Returns the checkpoints that earlier runs have left in a partition, by the names of their collections. */
+export const checkpointsIn = (target: Partition): Effect.Effect<ReadonlyMap<string, Checkpoint>, StoreError> =>
+  fillStep(target, (tx) => {
+    const all = tx.range(checkpoints).map(({ value }) => jsonOf(value) as Checkpoint)
+    return new Map(all.map((each) => [each.name, each]))
+  })
+
+const save = (tx: TxView, checkpoint: Checkpoint) =>
+  tx.set(checkpoints.start + encodePart(checkpoint.name), jsonValue(checkpoint))
+
+/** Stores a line, as an import does. `index` counts the lines before it. */
+const write = (tx: TxView, source: Source, numbers: ReadonlyArray<number>, line: Line, index: number) => {
+  const { base, description, layout } = source
+  const cell = layout.keyOf === undefined ? base.items : base.items + encodePart(layout.keyOf(line))
+  if (description.kind === "DMap" && tx.get(cell) !== undefined)
+    throw invalidInput(
+      `Several partitions of the source have ${formatEntry(cell)}. The copy is not complete. Remove all but one of these entries, and run it again`
+    )
+  const schema = numbers[schemaOfLine(source, line) - 1]!
+  let { value } = line
+  if (isValue(value))
+    value = new Value(withSchemaNumber(hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes, schema))
+  else if (description.kind.startsWith("DCounter") && value !== undefined) value += tx.counter(cell)
+  layout.write(tx, { ...line, schema, value }, index)
+}
+
+/** The entries of one collection that go to one partition. */
+class Share {
+  private readonly target: Partition
+  private readonly steps = new StepLimit(Importer.stepLines)
+  /** What an earlier run has stored. */
+  private readonly stored: Checkpoint
+  private position: Checkpoint
+  private hasMatched: boolean
+
+  constructor(target: Partition, { kind, name }: Stored, stored: Checkpoint | undefined) {
+    this.target = target
+    this.position = { name, kind, entries: 0, digest: 0 }
+    this.stored = stored ?? this.position
+    this.hasMatched = this.stored.entries === 0
+  }
+
+  /** After the last page: whether the partition has exactly the entries that this run has read. */
+  get isComplete(): boolean {
+    return this.hasMatched
+  }
+
+  /** Stores those lines that the partition lacks. Stores nothing once the earlier run has turned out to differ. */
+  add(source: Source, lines: ReadonlyArray<Line>): Effect.Effect<void, StoreError> {
+    const pending: Array<{ readonly line: Line; readonly after: Checkpoint }> = []
+    for (const line of lines) {
+      const { digest, entries } = this.position
+      const after = (this.position = { ...this.position, entries: entries + 1, digest: digestAfter(digest, line) })
+      if (this.hasMatched) pending.push({ line, after })
+      else this.hasMatched = after.entries === this.stored.entries && after.digest === this.stored.digest
+    }
+    const step = this.steps.run((limit) =>
+      fillStep(this.target, (tx) => {
+        const some = pending.slice(0, limit)
+        const { base, layout, schemas } = source
+        const keyed = layout.keyOf === undefined ? [] : some.map(({ line }) => line)
+        tx.prefetch(keyed.flatMap((line) => [base.items + encodePart(layout.keyOf!(line)), layout.cellOf!(line)]), [])
+        const numbers = schemas.register(tx)
+        for (const { after, line } of some) write(tx, source, numbers, line, after.entries - 1)
+        save(tx, some.at(-1)!.after)
+        return some.length
+      })
+    )
+    return Effect.whileLoop({ while: () => pending.length > 0, body: () => step, step: (count) => pending.splice(0, count) })
+  }
+
+  /** Removes what the partition has of the collection. Meanwhile its checkpoint matches no source. */
+  get clear(): Effect.Effect<void, StoreError> {
+    const { kind, name } = this.stored
+    const [collection] = prepareCollections([forArchive(name, kind)])
+    const saveAt = (entries: number) => fillStep(this.target, (tx) => save(tx, { name, kind, entries, digest: 0 }))
+    // The cast is right, because a handle of the catalog needs only `Store`.
+    const cleared = clearCollection(collection!) as Effect.Effect<void, StoreError, Store>
+    return Effect.all([saveAt(-1), Effect.provideService(cleared, Store, this.target.store), saveAt(0)], { discard: true })
+  }
+}
+
+/** Makes the partitions have exactly the entries of `pages`, each with the index of its partition. */
+export const fill = Effect.fnUntraced(function* <R>(
+  targets: ReadonlyArray<Partition>,
+  collection: Stored,
+  stored: ReadonlyArray<Checkpoint | undefined>,
+  pages: Stream.Stream<readonly [Page, ReadonlyArray<number>], StoreError, R>
+) {
+  const unbounded = { concurrency: "unbounded", discard: true } as const
+  const pour = (shares: ReadonlyArray<Share>) =>
+    Stream.runForEach(pages, ([{ lines, source }, indexes]) =>
+      Effect.forEach(
+        Map.groupBy(lines, (_, i) => indexes[i]!),
+        ([index, own]) => shares[index]!.add(source, own),
+        unbounded
+      )
+    )
+  const shares = targets.map((target, i) => new Share(target, collection, stored[i]))
+  yield* pour(shares)
+  if (shares.every(({ isComplete }) => isComplete)) return
+  // All partitions begin anew, so that they have the collection as of one scan.
+  yield* Effect.forEach(shares, ({ clear }) => clear, unbounded)
+  yield* pour(targets.map((target) => new Share(target, collection, undefined)))
+})

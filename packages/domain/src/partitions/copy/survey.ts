@@ -1,0 +1,125 @@
+/** Decides for `copyFrom` what goes where, and finds all that has no partition, before the copy writes anything. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import { keysWithin, type Line } from "../../admin/archive/Layout.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import * as Description from "../../collections/base/Description.ts"
+import { shared } from "../../core/SystemKeys.ts"
+import * as Records from "../../schema/SchemaRecords.ts"
+import { keysOf } from "../../schema/valueCells.ts"
+import type { KeySpan } from "../../store/scan.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { runIn } from "../marker.ts"
+import type { Collections, CopyOptions } from "./CopyTypes.ts"
+import { digestAfter } from "./fill.ts"
+import { byEntry, divisibleKinds, pagesOf, type Route, type Stored } from "./Sources.ts"
+
+type Options = CopyOptions<Collections, Collections>
+
+/** A collection that the copy takes. `digest` covers the entries that only a writer can change. */
+export interface Placed extends Stored {
+  readonly route: Route
+  readonly entries: number
+  readonly digest: number
+}
+
+/** The kinds whose content from several stores can be joined. Counters add up. */
+const joinableKinds = [...divisibleKinds, "DCounter"]
+
+/** The kinds that Weft changes by itself, when a lease, a period or the retention ends. */
+const restlessKinds = ["DCounterByKey", "DPriorityQueue", "DQueue", "DTopic"]
+
+/** Returns the routes of the collections that the caller has given, by their names. */
+export const routesOf = Effect.fnUntraced(function* (options: Options, count: number) {
+  const routes = new Map<string, Route>()
+  const given = [...(options.byEntry ?? []), ...(options.collections ?? []).map((each) => [each, undefined] as const)]
+  for (const [collection, keyOf] of given) {
+    const description = Description.of(collection)
+    if (description === undefined || (keyOf !== undefined && !divisibleKinds.includes(description.kind)))
+      return yield* invalidInput(`copyFrom can't split ${JSON.stringify(collection.name)}. Nothing was copied. Use \`byName\``)
+    const { partitionBy, refusal } = description.placement ?? {}
+    if (refusal !== undefined) return yield* refusal
+    if (typeof partitionBy === "function") routes.set(collection.name, byEntry(description, "key", partitionBy, count))
+    else if (keyOf !== undefined) routes.set(collection.name, byEntry(description, "entry", keyOf as never, count))
+  }
+  return routes
+})
+
+const collectionsOf = (store: StoreShape) =>
+  runIn(store, (tx) =>
+    Records.readSchemas(tx, Records.schemasPrefix).map(({ name, text }): Stored => ({ name, kind: JSON.parse(text).kind }))
+  )
+
+/**
+ * Says what a collection has, if that is work in progress. Such work names keys that only its handler understands, and
+ * often spans several collections. So no function of the caller may place it.
+ */
+const workIn = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
+  const [, executions] = /^(.*)\/(?:journal|inbox|unsettled|results|ended|watchers|waits|runs\/.*)$/.exec(name) ?? []
+  if (executions !== undefined && queues.some((queue) => queue.startsWith(`${executions}/runs/`))) return "workflows"
+  if (kind === "DJobs") return "jobs, ended or not, or the controls of their queue"
+  return name === "weft.calls" || name === "weft.pipelines" ? "the stored outcomes of calls" : undefined
+}
+
+/** Whether a line of a job queue has only what its workers and relays write again in the new partitions. */
+const isBookkeeping = (line: Line) => ["hasOnDead", "parentQueue", "receipt"].some((field) => field in line)
+
+const measure = Effect.fnUntraced(function* (
+  stores: ReadonlyArray<StoreShape>,
+  stored: Stored,
+  route: Route | undefined,
+  onPage: (entries: number) => Effect.Effect<void>
+) {
+  const found = { entries: 0, digest: 0, canJoin: true }
+  let first: StoreShape | undefined
+  yield* Stream.runForEach(pagesOf(stores, stored), (page) => {
+    const { kind } = page.source.description
+    found.entries += page.lines.filter((line) => !isBookkeeping(line)).length
+    if (route === undefined) return Effect.void
+    const lasting = restlessKinds.includes(kind) ? [] : page.lines.filter((line) => !("expiresMillis" in line))
+    found.digest = lasting.reduce(digestAfter, found.digest)
+    found.canJoin = (first ??= page.store) === page.store || joinableKinds.includes(kind)
+    return Effect.andThen(route(page), onPage(page.lines.length))
+  })
+  return found
+})
+
+/** Reads all of the stores. Fails with `InvalidInput` if they have something that is neither placed nor to be left. */
+export const survey = Effect.fnUntraced(function* (
+  stores: ReadonlyArray<StoreShape>,
+  routeOf: (name: string) => Route | undefined,
+  leave: ReadonlyArray<string>,
+  onPage: (collection: string, entries: number) => Effect.Effect<void>
+) {
+  const all = new Map((yield* Effect.forEach(stores, collectionsOf)).flat().map((each) => [each.name, each]))
+  if (all.size === 0) return yield* invalidInput("The source of copyFrom is empty. Nothing was copied. Check its address")
+  const queues = [...all.values()].flatMap(({ kind, name }) => (kind === "DJobs" ? [name] : []))
+  const placed: Array<Placed> = []
+  const unplaced = new Map<string, string>()
+  const noteCells = Effect.fnUntraced(function* (name: string, span: KeySpan, what: string) {
+    for (const store of stores)
+      if (yield* runIn(store, (tx) => tx.range({ ...span, limit: 1 }).length > 0)) unplaced.set(name, what)
+  })
+  yield* noteCells("weft.latches", keysWithin(shared.latches), "latches")
+  yield* noteCells("weft.barriers", keysWithin(shared.barriers), "barriers")
+  for (const stored of all.values()) {
+    const { kind, name } = stored
+    if (kind === "TupleSpace" || leave.includes(name)) {
+      yield* noteCells(name, keysOf(name), `a ${kind}`)
+      continue
+    }
+    const work = workIn(stored, queues)
+    const route = work === undefined ? routeOf(name) : undefined
+    const { canJoin, digest, entries } = yield* measure(stores, stored, route, (count) => onPage(name, count))
+    if (entries === 0) continue
+    if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that no option places`} (entries: ${entries})`)
+    else if (!canJoin) unplaced.set(name, `a ${kind} of which several partitions have their own`)
+    else placed.push({ ...stored, route, entries, digest })
+  }
+  const lines = [...unplaced].flatMap(([name, what]) => (leave.includes(name) ? [] : `- ${JSON.stringify(name)}: ${what}`))
+  if (lines.length === 0) return { placed, left: [...unplaced.keys()] }
+  return yield* invalidInput(
+    `copyFrom can't place these:\n${lines.join("\n")}\nThe copy is not complete. Let jobs and workflows end in the source, ` +
+      "and place collections with `collections`, `byEntry` or `byName`. Name all that may stay behind in `leave`"
+  )
+})

@@ -1,0 +1,200 @@
+/** `copyFrom` places each entry, lists what it can't place, and goes on after a kill. */
+import { assert, it } from "vitest"
+import { Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
+import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
+import { Partitions, Store } from "../../src/index.ts"
+import { keysOf, Servers, simulate } from "./support.ts"
+
+const { Int, String: Text } = Schema
+const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
+const logins = DSet.make("logins", { value: Int, partitionBy: (account) => account })
+const orders = DMap.indexed("orders", {
+  key: Text,
+  value: Schema.Struct({ customer: Int }),
+  indexes: { customer: { fields: ["customer"] } },
+  partitionBy: "local"
+})
+const history = DList.make("history", { value: Int })
+const visits = DCounter.make("visits")
+const motto = DRef.make("motto", { value: Text, initial: "" })
+const mails = DJobs.make("mails", { value: Int })
+const collections = [balances, logins]
+
+const numbers = (count: number) => Array.from({ length: count }, (_, i) => i)
+const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) => Effect.map(Effect.flip(self), ({ message }) => message)
+
+const setUp = (count: number, accounts: number) =>
+  Effect.gen(function* () {
+    const servers = new Servers()
+    const old = servers.layer("old")
+    const inOld = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(self, Store.layer(old))
+    yield* inOld(balances.setMany(numbers(accounts).map((n) => [n, n])))
+    const Bank = servers.partitions(count)
+    const inAll = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(Bank.all(self), Bank.layer)
+    return { servers, old, inOld, Bank, inAll }
+  })
+
+/** The numbers below `end`, by their partitions. */
+const spread = (end: number, count: number) =>
+  numbers(count).map((index) => numbers(end).filter((n) => Partitions.indexOf(n, count) === index))
+
+it("copies a store into 3 partitions, and these into 5", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, old, servers } = yield* setUp(3, 40)
+      yield* inOld(logins.addMany(numbers(40), { timeToLive: "1 hour" }))
+      yield* inOld(orders.setMany(numbers(40).map((customer) => [`order ${customer}`, { customer }])))
+      yield* inOld(Effect.all([history.appendAll(numbers(40)), visits.add(7), motto.set("thrift")]))
+      yield* Effect.sleep("30 minutes")
+      const phases = new Set<string>()
+      const { copied } = yield* Bank.copyFrom(old, {
+        collections,
+        byEntry: [
+          [orders, ([, order]) => order.customer],
+          [history, (account) => account]
+        ],
+        byName: () => ({ index: 0 }),
+        onProgress: ({ entries, phase, total }) => Effect.sync(() => entries === total && phases.add(phase))
+      })
+      assert.deepStrictEqual(copied, { balances: 40, history: 40, logins: 40, motto: 1, orders: 40, visits: 1 })
+      assert.deepStrictEqual([...phases], ["copy", "verify"])
+      yield* Effect.provide(Bank.all(visits.add(1)), Bank.layer)
+
+      const Larger = servers.partitions(5, (index) => `larger ${index}`)
+      yield* Larger.copyFrom(Bank, {
+        collections,
+        byEntry: [
+          [orders, ([, order]) => order.customer],
+          [history, (account) => account]
+        ],
+        byName: () => keysOf(5)[1]!
+      })
+      yield* Effect.gen(function* () {
+        const expected = spread(40, 5)
+        const customers = Effect.map(orders.by.customer.values(), (all) => all.map(({ customer }) => customer))
+        const items = Effect.map(history.values(), (all) => all.toSorted((a, b) => a - b))
+        for (const read of [balances.values(), logins.values(), customers, items])
+          assert.deepStrictEqual(yield* Larger.all(read), expected)
+        assert.deepStrictEqual(yield* Larger.all(visits.get), [0, 10, 0, 0, 0])
+        assert.deepStrictEqual(yield* Larger.all(motto.get), ["", "thrift", "", "", ""])
+        yield* Effect.sleep("31 minutes")
+        assert.deepStrictEqual(yield* Larger.all(logins.size), [0, 0, 0, 0, 0])
+      }).pipe(Effect.provide(Larger.layer))
+    })
+  ))
+
+it("a whole collection arrives as it was, with values of an earlier Schema", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inAll, inOld, old } = yield* setUp(1, 1)
+      const before = DMap.make("prices", { key: Int, value: Text })
+      const migrations = [DMap.migration(Text, Number)]
+      const prices = DMap.make("prices", { key: Int, value: Int, migrations, partitionBy: "local" })
+      const queue = DQueue.make("queue", { value: Int })
+      const topic = DTopic.make("topic", { value: Int })
+      const file = DBytes.make("file")
+      const note = DRef.make("note", { value: Text, initial: "" })
+      const hits = DCounter.byKey("hits", { key: Text, timeToLive: "1 hour" })
+      yield* inOld(Effect.all([before.set(1, "5"), prices.set(2, 6), queue.offer(1, { delay: "1 hour" }), queue.offer(2)]))
+      yield* inOld(Effect.all([topic.publish(1), file.write(0, new Uint8Array(9).fill(1)), hits.add("a", 2)]))
+      yield* inOld(note.set("x".repeat(200_000)))
+      const seen: Array<number> = []
+      yield* Bank.copyFrom(old, { byEntry: [[prices, ([, price]) => seen.push(price)]], byName: (name) => name })
+      assert.deepStrictEqual(seen.slice(0, 2), [5, 6])
+      const exported = Stream.runCollect(Archive.export([prices, queue, topic, file, note, hits]))
+      assert.deepStrictEqual(yield* inAll(exported), [yield* inOld(exported)])
+    })
+  ))
+
+it("lists what it can't place, writes nothing, and leaves that behind only if told to", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inAll, inOld, old, servers } = yield* setUp(2, 4)
+      const calls = DMap.make("weft.calls", { key: Text, value: Text })
+      const journal = DMap.make("flows/journal", { key: Text, value: Text })
+      const runs = DJobs.make("flows/runs/order", { value: Int })
+      yield* inOld(Effect.all([mails.add(1, { delay: "1 day" }), calls.set("a", ""), journal.set("a", ""), runs.add(1)]))
+      yield* inOld(motto.set("thrift"))
+      const leave = ["flows/journal", "flows/runs/order", "mails", "motto", "weft.calls"]
+      const byName = (name: string) => (name === "motto" ? undefined : name)
+      const message = yield* messageOf(Bank.copyFrom(old, { collections, byName }))
+      assert.deepStrictEqual(message.match(/(?<=^- ")[^"]+/gm), leave)
+      assert.match(message, /workflows[^]*jobs[^]*a DRef[^]*stored outcomes/)
+      const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
+      assert.include(yield* messageOf(wrong), "`partitionBy`")
+      assert.include(yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5 })), "no partition for")
+      assert.include(yield* messageOf(Bank.copyFrom(servers.layer("typo"), {})), "is empty")
+      // A start that has written nothing does not spoil the partitions.
+      assert.deepStrictEqual(yield* inAll(balances.size), [0, 0])
+      assert.deepStrictEqual((yield* Bank.copyFrom(old, { collections, leave })).left, leave)
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, leave })), "has collections")
+    })
+  ))
+
+it("never lets one partition's data replace another's, and lists the jobs that `send` has not delivered", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      const [Bank, Larger] = [servers.partitions(2), servers.partitions(3, (index) => `larger ${index}`)]
+      const inBank = Effect.provide(Bank.layer)
+      const send = Effect.provide(Bank.send(mails, keysOf(2)[1]!, 1), Bank.at(0))
+      yield* inBank(Bank.all(Effect.all([motto.set("mine"), orders.set("first", { customer: 1 })])))
+      servers.down.add("1")
+      yield* inBank(send)
+      servers.down.clear()
+      const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { byName: () => 1, leave })
+      assert.match(yield* messageOf(copy()), /"mails[^]*"motto": a DRef of which several/)
+      assert.include(yield* messageOf(Larger.copyFrom(servers.layer("0"), {})), "one of several partitions")
+      const ran = Effect.timeoutOption(Bank.worker(mails, () => Effect.void), "20 seconds")
+      yield* inBank(ran)
+      assert.include(yield* messageOf(copy("motto")), 'Several partitions of the source have "orders" (key "first")')
+      yield* inBank(Effect.provide(orders.remove("first"), Bank.at(1)))
+      assert.deepStrictEqual((yield* copy("motto")).copied, { orders: 1 })
+    })
+  ))
+
+for (const hasChanged of [false, true])
+  it(`a copy that is killed at any time is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, () =>
+    simulate(
+      Effect.gen(function* () {
+        let closed = 0
+        for (let millis = 0, hasEnded = false; !hasEnded; millis += 2) {
+          const { Bank, inAll, inOld, old } = yield* setUp(2, 6)
+          yield* inOld(Effect.all([history.appendAll(numbers(6)), visits.add(7)]))
+          const copy = Bank.copyFrom(old, { collections, byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
+          yield* Effect.flatMap(Effect.forkChild(copy), (fiber) => Effect.delay(Fiber.interrupt(fiber), millis))
+          const sizes = yield* Effect.exit(inAll(balances.size))
+          if (Exit.isFailure(sizes)) closed++
+          hasEnded = Exit.isSuccess(sizes) && sizes.value.some((size) => size > 0)
+          const isChanged = hasChanged && !hasEnded
+          if (isChanged) yield* inOld(Effect.all([balances.remove(5), balances.set(0, 0), history.clear, visits.add(1)]))
+          if (!hasEnded) yield* copy
+          assert.deepStrictEqual(yield* inAll(Effect.all([balances.values(), history.values(), visits.get])), [0, 1].map((index) => [
+            spread(isChanged ? 5 : 6, 2)[index],
+            spread(isChanged ? 0 : 6, 2)[index],
+            index * (isChanged ? 8 : 7)
+          ]), `killed after ${millis} ms`)
+        }
+        assert.isAbove(closed, 5)
+      })
+    ))
+
+it("notices a writer, keeps running processes out, and writes nothing twice", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, old, servers } = yield* setUp(2, 1500)
+      const running = yield* Layer.build(Bank.layer)
+      const read = Effect.provide(Effect.provide(balances.get(3), Bank.get(3)), running)
+      assert.deepStrictEqual(yield* read, Option.none())
+      const onProgress = ({ phase }: Partitions.CopyProgress) =>
+        phase === "copy" ? Effect.orDie(Effect.asVoid(inOld(logins.add(1)))) : Effect.void
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, onProgress })), 'has written to ["logins"]')
+      assert.include(yield* messageOf(read), "is being filled by copyFrom")
+      const inPartition = Effect.provide(Store.layer(servers.layer(`${Partitions.indexOf(3, 2)}`)))
+      const stored = yield* inPartition(balances.getVersioned(3))
+      yield* Bank.copyFrom(old, { collections })
+      assert.deepStrictEqual(yield* inPartition(balances.getVersioned(3)), stored)
+      assert.isAbove(Option.getOrThrow(stored).version, Option.getOrThrow(yield* inOld(balances.getVersioned(3))).version)
+      assert.deepStrictEqual(yield* read, Option.some(3))
+    })
+  ))
