@@ -81,7 +81,11 @@ const checkIdentity = (partition: Partition, marker: Marker | undefined, set: st
 /** Like `checkIdentity`, and also refuses a partition that a copy has not filled yet. */
 const check = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
   if (marker?.filledBy === undefined) return checkIdentity(partition, marker, set)
-  throw refusal(partition, "is being filled by copyFrom", "Wait for the end of that copy. If it was stopped, run it again")
+  throw refusal(
+    partition,
+    "is being filled by copyFrom",
+    "Wait for the end of that copy. If it was stopped, run it again"
+  )
 }
 
 /** Fails with `InvalidInput` unless the store is this partition of `set`. */
@@ -109,11 +113,7 @@ export const read = (partition: Partition): Effect.Effect<Marker | undefined, St
 
 const refuseData = (partition: Partition, tx: TxView): void => {
   if (hasData(tx))
-    throw refusal(
-      partition,
-      "has data, but is no partition",
-      "Begin with empty stores, and fill them with copyFrom"
-    )
+    throw refusal(partition, "has data, but is no partition", "Begin with empty stores, and fill them with copyFrom")
 }
 
 /** Marks a store, unless it has a marker. Without `set`, the store becomes the first partition of a new set. */
@@ -201,6 +201,7 @@ export const endFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition
   yield* Effect.forEach(all.slice(1), open, unbounded)
   yield* open(all[0]!)
   // The copy is complete, so a failure must not say otherwise. A checkpoint that stays does no harm.
-  const forget = (each: Partition) => Effect.ignore(run(each, (tx) => tx.deleteRange(checkpoints.start, checkpoints.end)))
+  const forget = (each: Partition) =>
+    Effect.ignore(run(each, (tx) => tx.deleteRange(checkpoints.start, checkpoints.end)))
   yield* Effect.forEach(all, forget, unbounded)
 })

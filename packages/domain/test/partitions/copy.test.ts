@@ -95,7 +95,9 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
       const file = DBytes.make("file")
       const note = DRef.make("note", { value: Text, initial: "" })
       const hits = DCounter.byKey("hits", { key: Text, timeToLive: "1 hour" })
-      yield* inOld(Effect.all([before.set(1, "5"), prices.set(2, 6), queue.offer(1, { delay: "1 hour" }), queue.offer(2)]))
+      yield* inOld(
+        Effect.all([before.set(1, "5"), prices.set(2, 6), queue.offer(1, { delay: "1 hour" }), queue.offer(2)])
+      )
       yield* inOld(Effect.all([topic.publish(1), file.write(0, new Uint8Array(9).fill(1)), hits.add("a", 2)]))
       yield* inOld(note.set("x".repeat(200_000)))
       const seen: Array<number> = []
@@ -113,7 +115,9 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
       const calls = DMap.make("weft.calls", { key: Text, value: Text })
       const journal = DMap.make("flows/journal", { key: Text, value: Text })
       const runs = DJobs.make("flows/runs/order", { value: Int })
-      yield* inOld(Effect.all([mails.add(1, { delay: "1 day" }), calls.set("a", ""), journal.set("a", ""), runs.add(1)]))
+      yield* inOld(
+        Effect.all([mails.add(1, { delay: "1 day" }), calls.set("a", ""), journal.set("a", ""), runs.add(1)])
+      )
       yield* inOld(motto.set("thrift"))
       const leave = ["flows/journal", "flows/runs/order", "mails", "motto", "weft.calls"]
       const byName = (name: string) => (name === "motto" ? undefined : name)
@@ -145,7 +149,10 @@ it("never lets one partition's data replace another's, and lists the jobs that `
       const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { byName: () => 1, leave })
       assert.match(yield* messageOf(copy()), /"mails[^]*"motto": a DRef of which several/)
       assert.include(yield* messageOf(Larger.copyFrom(servers.layer("0"), {})), "one of several partitions")
-      const ran = Effect.timeoutOption(Bank.worker(mails, () => Effect.void), "20 seconds")
+      const ran = Effect.timeoutOption(
+        Bank.worker(mails, () => Effect.void),
+        "20 seconds"
+      )
       yield* inBank(ran)
       assert.include(yield* messageOf(copy("motto")), 'Several partitions of the source have "orders" (key "first")')
       yield* inBank(Effect.provide(orders.remove("first"), Bank.at(1)))
@@ -167,13 +174,18 @@ for (const hasChanged of [false, true])
           if (Exit.isFailure(sizes)) closed++
           hasEnded = Exit.isSuccess(sizes) && sizes.value.some((size) => size > 0)
           const isChanged = hasChanged && !hasEnded
-          if (isChanged) yield* inOld(Effect.all([balances.remove(5), balances.set(0, 0), history.clear, visits.add(1)]))
+          if (isChanged)
+            yield* inOld(Effect.all([balances.remove(5), balances.set(0, 0), history.clear, visits.add(1)]))
           if (!hasEnded) yield* copy
-          assert.deepStrictEqual(yield* inAll(Effect.all([balances.values(), history.values(), visits.get])), [0, 1].map((index) => [
-            spread(isChanged ? 5 : 6, 2)[index],
-            spread(isChanged ? 0 : 6, 2)[index],
-            index * (isChanged ? 8 : 7)
-          ]), `killed after ${millis} ms`)
+          assert.deepStrictEqual(
+            yield* inAll(Effect.all([balances.values(), history.values(), visits.get])),
+            [0, 1].map((index) => [
+              spread(isChanged ? 5 : 6, 2)[index],
+              spread(isChanged ? 0 : 6, 2)[index],
+              index * (isChanged ? 8 : 7)
+            ]),
+            `killed after ${millis} ms`
+          )
         }
         assert.isAbove(closed, 5)
       })
@@ -194,7 +206,10 @@ it("notices a writer, keeps running processes out, and writes nothing twice", ()
       const stored = yield* inPartition(balances.getVersioned(3))
       yield* Bank.copyFrom(old, { collections })
       assert.deepStrictEqual(yield* inPartition(balances.getVersioned(3)), stored)
-      assert.isAbove(Option.getOrThrow(stored).version, Option.getOrThrow(yield* inOld(balances.getVersioned(3))).version)
+      assert.isAbove(
+        Option.getOrThrow(stored).version,
+        Option.getOrThrow(yield* inOld(balances.getVersioned(3))).version
+      )
       assert.deepStrictEqual(yield* read, Option.some(3))
     })
   ))

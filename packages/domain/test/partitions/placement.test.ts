@@ -66,7 +66,11 @@ for (const isInMemory of [false, true])
 
 it("a map or set must say where its entries live, but not in a single store", async () => {
   const callsWith = (partitionBy?: "local") =>
-    callsOf(DMap.make("map", { key: Int, value: Int, partitionBy }), DSet.make("set", { value: Int, partitionBy }), foreign)
+    callsOf(
+      DMap.make("map", { key: Int, value: Int, partitionBy }),
+      DSet.make("set", { value: Int, partitionBy }),
+      foreign
+    )
   await inPartition(() =>
     Effect.gen(function* () {
       for (const call of Object.values(callsWith())) assert.include(yield* refusalOf(call), "the option `partitionBy`")
@@ -135,7 +139,10 @@ it("a unique index is refused, unless it says that it holds within a partition",
       const global = DMap.indexed("users", { ...options, indexes: { email: { fields: ["email"], unique: true } } })
       for (const call of [global.set(1, { email: "a" }), global.by.email.get("a")])
         assert.match(yield* refusalOf(call), /index "email" of map "users" is unique.*unique: "perPartition"/)
-      const users = DMap.indexed("users", { ...options, indexes: { email: { fields: ["email"], unique: "perPartition" } } })
+      const users = DMap.indexed("users", {
+        ...options,
+        indexes: { email: { fields: ["email"], unique: "perPartition" } }
+      })
       yield* users.set(1, { email: "a" })
       assert.strictEqual((yield* Effect.flip(users.set(2, { email: "a" }))).reason._tag, "NotUnique")
       assert.deepStrictEqual(yield* users.by.email.get("a"), Option.some([1, { email: "a" }]))

@@ -71,7 +71,10 @@ export class LineReader {
     return refused?.mismatch?.reason.message
   }
 
-  read({ schema = this.schemas.current, ...json }: Line, partition: Partition | undefined): Effect.Effect<CheckedLine, string, any> {
+  read(
+    { schema = this.schemas.current, ...json }: Line,
+    partition: Partition | undefined
+  ): Effect.Effect<CheckedLine, string, any> {
     const { base, description, layout } = this.collection
     const text = typeof schema === "number" ? this.schemas.textOf(schema) : undefined
     if (text === undefined) return Effect.fail("names a schema that the first line does not have")

@@ -260,8 +260,14 @@ export const indexed = <
     )
   const declared = { indexes: resolve("index", options.indexes), totals: resolve("total", options.totals) }
   // The cast is right, because `build` refuses every time to live beside totals.
-  const { indexes, map, placement } = build<KS["Type"], VS["Type"]>(name, options as MakeOptions<any, any, Id>, declared)
-  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, Boolean(unique), placement))
+  const { indexes, map, placement } = build<KS["Type"], VS["Type"]>(
+    name,
+    options as MakeOptions<any, any, Id>,
+    declared
+  )
+  const by = mapValues(declared.indexes, ({ unique }, name) =>
+    indexHandle(map, indexes, name, Boolean(unique), placement)
+  )
   const totals = mapValues(declared.totals, (_, name) => totalHandle(indexes, name))
   // The casts are right: there is a handle for each index and total of the options, under the same name.
   return Object.assign(map, { by: by as Record<keyof IS, any>, totals: totals as Record<keyof TS, MapTotal<any, any>> })

@@ -41,7 +41,10 @@ export type Route = (page: Page) => Effect.Effect<ReadonlyArray<number>, StoreEr
 export const pagesOf = (stores: ReadonlyArray<StoreShape>, { kind, name }: Stored): Stream.Stream<Page, StoreError> =>
   Stream.flatMap(Stream.fromIterable(stores), (store) => {
     const ofLines = (source: Source, lines: ReadonlyArray<Line>) => (lines.length > 0 ? [{ store, source, lines }] : [])
-    const pages = exportTo({ name: "copyFrom", ofSchemas: () => [], ofLines }, prepareCollections([forArchive(name, kind)]))
+    const pages = exportTo(
+      { name: "copyFrom", ofSchemas: () => [], ofLines },
+      prepareCollections([forArchive(name, kind)])
+    )
     // The cast is right, because a handle of the catalog needs only `Store`.
     return Stream.provideService(pages as Stream.Stream<Page, StoreError, Store>, Store, store)
   })
@@ -82,7 +85,9 @@ export const byName = (name: string, placeOf: CopyOptions<any, any>["byName"], c
   const place = placeOf?.(name)
   if (place === undefined) return undefined
   const index = partitionOf(encodePart(name), () =>
-    typeof place === "object" ? wholeNumber("The index of a partition", place.index, 0, count - 1) : indexOf(place, count)
+    typeof place === "object"
+      ? wholeNumber("The index of a partition", place.index, 0, count - 1)
+      : indexOf(place, count)
   )
   return ({ lines }) => Effect.map(Effect.fromResult(index), (index) => lines.map(() => index))
 }
@@ -91,5 +96,7 @@ const partitionOf = (cell: string, find: () => number): Result.Result<number, St
   Result.try({
     try: find,
     catch: (error) =>
-      invalidInput(`copyFrom finds no partition for ${formatEntry(cell)}. Correct the function that places it: ${String(error)}`)
+      invalidInput(
+        `copyFrom finds no partition for ${formatEntry(cell)}. Correct the function that places it: ${String(error)}`
+      )
   })

@@ -54,10 +54,14 @@ const fillAll = Effect.fnUntraced(function* (
 /** Returns the names of the collections that differ between two surveys. */
 const changedBetween = (before: ReadonlyArray<Placed>, after: ReadonlyArray<Placed>) => {
   const [first, second] = [before, after].map((all) => new Map(all.map(({ digest, name }) => [name, digest])))
-  return [...new Set([...first!.keys(), ...second!.keys()])].filter((name) => (first!.get(name) ?? 0) !== (second!.get(name) ?? 0))
+  return [...new Set([...first!.keys(), ...second!.keys()])].filter(
+    (name) => (first!.get(name) ?? 0) !== (second!.get(name) ?? 0)
+  )
 }
 
-type Source<E> = Layer.Layer<Backend, E, any> | { readonly openStores: Effect.Effect<PartitionStores<E>, E | StoreError, any> }
+type Source<E> =
+  | Layer.Layer<Backend, E, any>
+  | { readonly openStores: Effect.Effect<PartitionStores<E>, E | StoreError, any> }
 
 const open = <E>(layer: Layer.Layer<Store, E, any>) => Effect.map(Layer.build(layer), Context.get(Store))
 
@@ -68,7 +72,10 @@ const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
 })
 
 /** Begins an epoch in each target that is above those of all the stores. */
-const raiseEpochs = Effect.fnUntraced(function* (sources: ReadonlyArray<StoreShape>, targets: ReadonlyArray<StoreShape>) {
+const raiseEpochs = Effect.fnUntraced(function* (
+  sources: ReadonlyArray<StoreShape>,
+  targets: ReadonlyArray<StoreShape>
+) {
   const headOf = ({ engine }: StoreShape) => engine.backend.read({ keys: [], ranges: [] })
   const heads = yield* Effect.forEach([...sources, ...targets], headOf, unbounded)
   const newest = Math.max(...heads.map(({ version }) => version))
@@ -88,7 +95,8 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   const { leave = [], onProgress = () => Effect.void } = options
   const progressOf = (phase: CopyProgress["phase"], total?: number): OnPage => {
     let entries = 0
-    return (collection, more) => onProgress({ phase, collection, entries: Math.min((entries += more), total ?? Infinity), total })
+    return (collection, more) =>
+      onProgress({ phase, collection, entries: Math.min((entries += more), total ?? Infinity), total })
   }
   const routes = yield* routesOf(options, count)
   const routeOf = (name: string) => routes.get(name) ?? byName(name, options.byName, count)
@@ -97,7 +105,10 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   const total = placed.reduce((sum, { entries }) => sum + entries, 0)
 
   yield* close
-  yield* raiseEpochs(sources, targets.map(({ store }) => store))
+  yield* raiseEpochs(
+    sources,
+    targets.map(({ store }) => store)
+  )
   yield* fillAll(sources, targets, placed, progressOf("copy", total))
 
   const after = yield* survey(sources, routeOf, leave, progressOf("verify", total))

@@ -103,14 +103,21 @@ class Share {
         const some = pending.slice(0, limit)
         const { base, layout, schemas } = source
         const keyed = layout.keyOf === undefined ? [] : some.map(({ line }) => line)
-        tx.prefetch(keyed.flatMap((line) => [base.items + encodePart(layout.keyOf!(line)), layout.cellOf!(line)]), [])
+        tx.prefetch(
+          keyed.flatMap((line) => [base.items + encodePart(layout.keyOf!(line)), layout.cellOf!(line)]),
+          []
+        )
         const numbers = schemas.register(tx)
         for (const { after, line } of some) write(tx, source, numbers, line, after.entries - 1)
         save(tx, some.at(-1)!.after)
         return some.length
       })
     )
-    return Effect.whileLoop({ while: () => pending.length > 0, body: () => step, step: (count) => pending.splice(0, count) })
+    return Effect.whileLoop({
+      while: () => pending.length > 0,
+      body: () => step,
+      step: (count) => pending.splice(0, count)
+    })
   }
 
   /** Removes what the partition has of the collection. Meanwhile its checkpoint matches no source. */
@@ -120,7 +127,9 @@ class Share {
     const saveAt = (entries: number) => fillStep(this.target, (tx) => save(tx, { name, kind, entries, digest: 0 }))
     // The cast is right, because a handle of the catalog needs only `Store`.
     const cleared = clearCollection(collection!) as Effect.Effect<void, StoreError, Store>
-    return Effect.all([saveAt(-1), Effect.provideService(cleared, Store, this.target.store), saveAt(0)], { discard: true })
+    return Effect.all([saveAt(-1), Effect.provideService(cleared, Store, this.target.store), saveAt(0)], {
+      discard: true
+    })
   }
 }
 

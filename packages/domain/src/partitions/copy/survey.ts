@@ -36,7 +36,9 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
   for (const [collection, keyOf] of given) {
     const description = Description.of(collection)
     if (description === undefined || (keyOf !== undefined && !divisibleKinds.includes(description.kind)))
-      return yield* invalidInput(`copyFrom can't split ${JSON.stringify(collection.name)}. Nothing was copied. Use \`byName\``)
+      return yield* invalidInput(
+        `copyFrom can't split ${JSON.stringify(collection.name)}. Nothing was copied. Use \`byName\``
+      )
     const { partitionBy, refusal } = description.placement ?? {}
     if (refusal !== undefined) return yield* refusal
     if (typeof partitionBy === "function") routes.set(collection.name, byEntry(description, "key", partitionBy, count))
@@ -47,7 +49,10 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
 
 const collectionsOf = (store: StoreShape) =>
   runIn(store, (tx) =>
-    Records.readSchemas(tx, Records.schemasPrefix).map(({ name, text }): Stored => ({ name, kind: JSON.parse(text).kind }))
+    Records.readSchemas(tx, Records.schemasPrefix).map(({ name, text }): Stored => ({
+      name,
+      kind: JSON.parse(text).kind
+    }))
   )
 
 /**
@@ -92,7 +97,8 @@ export const survey = Effect.fnUntraced(function* (
   onPage: (collection: string, entries: number) => Effect.Effect<void>
 ) {
   const all = new Map((yield* Effect.forEach(stores, collectionsOf)).flat().map((each) => [each.name, each]))
-  if (all.size === 0) return yield* invalidInput("The source of copyFrom is empty. Nothing was copied. Check its address")
+  if (all.size === 0)
+    return yield* invalidInput("The source of copyFrom is empty. Nothing was copied. Check its address")
   const queues = [...all.values()].flatMap(({ kind, name }) => (kind === "DJobs" ? [name] : []))
   const placed: Array<Placed> = []
   const unplaced = new Map<string, string>()
@@ -116,7 +122,9 @@ export const survey = Effect.fnUntraced(function* (
     else if (!canJoin) unplaced.set(name, `a ${kind} of which several partitions have their own`)
     else placed.push({ ...stored, route, entries, digest })
   }
-  const lines = [...unplaced].flatMap(([name, what]) => (leave.includes(name) ? [] : `- ${JSON.stringify(name)}: ${what}`))
+  const lines = [...unplaced].flatMap(([name, what]) =>
+    leave.includes(name) ? [] : `- ${JSON.stringify(name)}: ${what}`
+  )
   if (lines.length === 0) return { placed, left: [...unplaced.keys()] }
   return yield* invalidInput(
     `copyFrom can't place these:\n${lines.join("\n")}\nThe copy is not complete. Let jobs and workflows end in the source, ` +
