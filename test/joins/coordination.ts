@@ -122,7 +122,12 @@ export const coordinationRows: ReadonlyArray<Row> = [
   ...rowsOf(
     "PartitionsClass",
     { open: Layer.build(Parts.layer) },
-    { isRefused: { worker: (h) => Effect.provide(Parts.worker(mails, Effect.succeed), h) } }
+    {
+      isRefused: {
+        worker: (h) => Effect.provide(Parts.worker(mails, Effect.succeed), h),
+        copyFrom: () => Parts.copyFrom(MemoryBackend.layer(), {})
+      }
+    }
   ),
   ...rowsOf("AnyLock", plain(Coordination.semaphore("semaphore", { permits: 2 }).take()), {
     isRefused: {

@@ -164,7 +164,11 @@ export interface PartitionsClass<
     source: Layer.Layer<Backend, E2, R2> | Pick<PartitionsClass<any, any, E2, R2, any, any>, "openStores">,
     options: CopyOptions<C, P>
   ) => Effect.Effect<CopySummary, E | E2 | StoreError, R | R2 | Exclude<ServicesOf<C[number] | P[number]>, Store>>
-  /** Internal: opens the stores, without the option `layer`. */
+  /**
+   * Internal: opens the stores, without the option `layer`.
+   *
+   * - Cost: opens `count` stores.
+   */
   readonly openStores: Effect.Effect<PartitionStores.PartitionStores<E>, E | StoreError, R | Scope.Scope>
 }
 

@@ -1,6 +1,6 @@
 /** `copyFrom` places each entry, lists what it can't place, and goes on after a kill. */
 import { assert, it } from "vitest"
-import { Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
+import { Effect, Layer, Option, Schema, Stream } from "effect"
 import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
 import { Partitions, Store } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
@@ -159,37 +159,6 @@ it("never lets one partition's data replace another's, and lists the jobs that `
       assert.deepStrictEqual((yield* copy("motto")).copied, { orders: 1 })
     })
   ))
-
-for (const hasChanged of [false, true])
-  it(`a copy that is killed at any time is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, () =>
-    simulate(
-      Effect.gen(function* () {
-        let closed = 0
-        for (let millis = 0, hasEnded = false; !hasEnded; millis += 2) {
-          const { Bank, inAll, inOld, old } = yield* setUp(2, 6)
-          yield* inOld(Effect.all([history.appendAll(numbers(6)), visits.add(7)]))
-          const copy = Bank.copyFrom(old, { collections, byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
-          yield* Effect.flatMap(Effect.forkChild(copy), (fiber) => Effect.delay(Fiber.interrupt(fiber), millis))
-          const sizes = yield* Effect.exit(inAll(balances.size))
-          if (Exit.isFailure(sizes)) closed++
-          hasEnded = Exit.isSuccess(sizes) && sizes.value.some((size) => size > 0)
-          const isChanged = hasChanged && !hasEnded
-          if (isChanged)
-            yield* inOld(Effect.all([balances.remove(5), balances.set(0, 0), history.clear, visits.add(1)]))
-          if (!hasEnded) yield* copy
-          assert.deepStrictEqual(
-            yield* inAll(Effect.all([balances.values(), history.values(), visits.get])),
-            [0, 1].map((index) => [
-              spread(isChanged ? 5 : 6, 2)[index],
-              spread(isChanged ? 0 : 6, 2)[index],
-              index * (isChanged ? 8 : 7)
-            ]),
-            `killed after ${millis} ms`
-          )
-        }
-        assert.isAbove(closed, 5)
-      })
-    ))
 
 it("notices a writer, keeps running processes out, and writes nothing twice", () =>
   simulate(

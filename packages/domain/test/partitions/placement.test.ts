@@ -11,7 +11,7 @@ const [own, foreign] = keysOf(2) as [number, number]
 const map = DMap.make("map", { key: Int, value: Int, partitionBy: byKey })
 const set = DSet.make("set", { value: Int, partitionBy: byKey })
 
-type Call = Effect.Effect<unknown, Error, Store>
+type Call = Effect.Effect<unknown, unknown, Store>
 
 /** All operations that take a key. */
 const callsOf = (map: DMap.DMap<number, number>, set: DSet.DSet<number>, key: number): Record<string, Call> => ({
@@ -36,7 +36,7 @@ const callsOf = (map: DMap.DMap<number, number>, set: DSet.DSet<number>, key: nu
   "set.removeMany": set.removeMany([own, key])
 })
 
-const refusalOf = (call: Call) => Effect.map(Effect.flip(call), ({ message }) => message)
+const refusalOf = (call: Call) => Effect.map(Effect.flip(call), String)
 
 /** Runs a test in partition 0 of two. `unchecked` uses the same store as the command line does. */
 const inPartition = (
@@ -80,7 +80,8 @@ it("a map or set must say where its entries live, but not in a single store", as
   const unused = DMap.make("map", { key: Int, value: Int, partitionBy: () => assert.fail("called") })
   await simulate(Effect.provide(Effect.all(callsOf(unused, set, foreign)), Store.layerMemory))
   assert.throws(() => callsWith("key" as never), /must be a function of the key, or "local"/)
-  assert.throws(() => DCounter.byKey("hits", { key: Int, ...{ partitionBy: byKey } }), /Only maps and sets/)
+  const shared = { key: Int, partitionBy: byKey }
+  assert.throws(() => DCounter.byKey("hits", shared), /Only maps and sets/)
 })
 
 it("misplaced entries can be found, indexed, migrated and removed, and they expire", () =>
@@ -108,7 +109,7 @@ it("misplaced entries can be found, indexed, migrated and removed, and they expi
         migrations: [DMap.migration(Int, (n) => ({ n }))],
         partitionBy: byKey
       })
-      yield* Migrations.migrate([next])
+      yield* Migrations.migrate(next)
       assert.deepStrictEqual(yield* next.by.n.keys(), [foreign])
       assert.strictEqual(yield* next.by.n.removeRange({ equals: 1 }), 1)
       yield* Effect.sleep(200)

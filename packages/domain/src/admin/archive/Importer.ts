@@ -211,7 +211,7 @@ export class Importer {
       this.lineCount = 0
       if (this.options.dryRun === true) return
       yield* operation(source.collection, (tx) => source.schemas.register(tx))
-      yield* clearCollection(source.collection)
+      yield* clearCollection(source.collection, (step) => operation(source.collection, step))
       this.lastStoredLine = this.lineNumber
     })
   }
@@ -283,11 +283,13 @@ const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Eff
  * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
  * so they go first, and no step leaves an entry without its index cells.
  */
-export const clearCollection = (collection: PreparedCollection): Effect.Effect<void, StoreError, any> => {
-  const { base } = collection
+export const clearCollection = <R>(
+  { base }: PreparedCollection,
+  transact: (step: (tx: TxView) => boolean) => Effect.Effect<boolean, StoreError, R>
+): Effect.Effect<void, StoreError, R> => {
   const { end, start } = keysOf(base.name)
   const step = (limit: number) =>
-    operation(collection, (tx) => {
+    transact((tx) => {
       const kept = generationsKey(base.meta)
       const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
       const hasMore = spans.some((span) => {

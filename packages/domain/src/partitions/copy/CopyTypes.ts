@@ -48,6 +48,6 @@ export interface CopyProgress {
 export interface CopySummary {
   /** The number of entries of each collection that is now in the partitions. */
   readonly copied: Readonly<Record<string, number>>
-  /** The names in `leave` under which the source has something. */
+  /** The names in `leave` that the source has. */
   readonly left: ReadonlyArray<string>
 }

@@ -24,7 +24,6 @@ import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
 import { StepLimit } from "../../store/StepLimit.ts"
-import { Store } from "../../store/Store.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { checkpoints, fillStep, type Partition } from "../marker.ts"
 import type { Page, Stored } from "./Sources.ts"
@@ -125,11 +124,8 @@ class Share {
     const { kind, name } = this.stored
     const [collection] = prepareCollections([forArchive(name, kind)])
     const saveAt = (entries: number) => fillStep(this.target, (tx) => save(tx, { name, kind, entries, digest: 0 }))
-    // The cast is right, because a handle of the catalog needs only `Store`.
-    const cleared = clearCollection(collection!) as Effect.Effect<void, StoreError, Store>
-    return Effect.all([saveAt(-1), Effect.provideService(cleared, Store, this.target.store), saveAt(0)], {
-      discard: true
-    })
+    const cleared = clearCollection(collection!, (step) => fillStep(this.target, step))
+    return Effect.all([saveAt(-1), cleared, saveAt(0)], { discard: true })
   }
 }
 

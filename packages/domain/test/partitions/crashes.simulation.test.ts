@@ -1,0 +1,121 @@
+/** A process crashes after each of its commits: while it copies into partitions, and while it claims an address. */
+import { assert, it } from "vitest"
+import { Deferred, Effect, Exit, Layer, Option, Schema } from "effect"
+import { Backend, DCounter, DJobs, DList, DMap, Partitions, Store, Tx } from "../../src/index.ts"
+import { Servers, simulate } from "./support.ts"
+
+const { Int, String: Text } = Schema
+
+/**
+ * Runs a program in two partitions. The stores apply its first `commits` commits, and then never answer it again.
+ * Returns whether that has happened.
+ */
+const crashing = Effect.fnUntraced(function* <E>(
+  servers: Servers,
+  commits: number,
+  program: (Shards: ReturnType<Servers["partitions"]>) => Effect.Effect<unknown, E>
+) {
+  const crashed = yield* Deferred.make<boolean>()
+  let rest = commits
+  const crashes = (store: Backend["Service"]): Backend["Service"] => ({
+    ...store,
+    commit: (requests) =>
+      Effect.suspend(() => {
+        if (--rest > 0) return store.commit(requests)
+        const last = rest === 0 ? store.commit(requests) : Effect.void
+        return last.pipe(Effect.andThen(Deferred.succeed(crashed, true)), Effect.andThen(Effect.never))
+      })
+  })
+  const own = new Servers()
+  own.layer = (name) => Layer.provide(Layer.effect(Backend, Effect.map(Backend, crashes)), servers.layer(name))
+  return yield* Effect.raceFirst(Effect.as(program(own.partitions(2)), false), Deferred.await(crashed))
+})
+
+for (const hasChanged of [false, true])
+  it(`a copy that crashes is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, async () => {
+    const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
+    const history = DList.make("history", { value: Int })
+    const visits = DCounter.make("visits")
+    const accounts = [0, 1, 2, 3, 4, 5]
+    const crashAfter = Effect.fnUntraced(function* (commits: number) {
+      const servers = new Servers()
+      const [Bank, old] = [servers.partitions(2), servers.layer("old")]
+      const inOld = Effect.provide(Store.layer(old))
+      yield* inOld(
+        Effect.all([balances.setMany(accounts.map((n) => [n, n])), history.appendAll(accounts), visits.add(7)])
+      )
+      const copy = (Shards: typeof Bank) =>
+        Shards.copyFrom(old, { collections: [balances], byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
+      yield* crashing(servers, commits, copy)
+      const read = Effect.provide(Bank.all(Effect.all([balances.values(), history.values(), visits.get])), Bank.layer)
+      const isOpen = Exit.isSuccess(yield* Effect.exit(read))
+      const isChanged = hasChanged && !isOpen
+      if (isChanged) yield* inOld(Effect.all([balances.remove(5), history.clear, visits.add(1)]))
+      if (!isOpen) yield* copy(Bank)
+      const expected = [0, 1].map((index) => {
+        const own = accounts.filter((n) => Partitions.indexOf(n, 2) === index)
+        return isChanged ? [own.filter((n) => n !== 5), [], index * 8] : [own, own, index * 7]
+      })
+      assert.deepStrictEqual<unknown>(yield* read, expected, `after ${commits} commits`)
+      return isOpen
+    })
+    let commits = 1
+    while (!(await simulate(crashAfter(commits)))) commits++
+    assert.isAbove(commits, 7)
+  })
+
+/** The recipe of "Unique across partitions" in docs/guide/partitions.md. */
+it("a crash leaves no address taken twice, and none blocked", async () => {
+  const owners = DMap.make("owners", { key: Text, value: Text, partitionBy: (email) => email })
+  const emails = DMap.make("emails", { key: Text, value: Text, partitionBy: (customer) => customer })
+  const claims = DJobs.make("claims", { value: Schema.Struct({ customer: Text, email: Text }) })
+  const releases = DJobs.make("releases", { value: Text })
+  const inPartition = (index: number) =>
+    ["a", "b", "c", "d", "e", "f", "g", "h"].filter((key) => Partitions.indexOf(key, 2) === index)
+  // Each job must cross to the other partition.
+  const [[ada, bob], [first, second]] = [inPartition(0), inPartition(1)]
+
+  const shop = (Shop: ReturnType<Servers["partitions"]>, wishes: ReadonlyArray<readonly [string, string]>) => {
+    const claim = (customer: string, email: string) =>
+      Effect.gen(function* () {
+        if (yield* owners.has(email)) return
+        yield* owners.set(email, customer)
+        yield* Shop.send(claims, customer, { customer, email })
+      }).pipe(Tx.transact, Effect.provide(Shop.get(email)))
+    const assign = Shop.worker(claims, ({ customer, email }, run) =>
+      Effect.gen(function* () {
+        const before = yield* emails.getAndSet(customer, email)
+        if (Option.isSome(before)) yield* Shop.send(releases, before.value, before.value)
+        yield* run.complete()
+      }).pipe(Tx.transact)
+    )
+    const release = Shop.worker(releases, (email, run) =>
+      Tx.transact(Effect.andThen(owners.remove(email), run.complete()))
+    )
+    const claimAll = Effect.forEach(wishes, (wish) => Effect.andThen(claim(...wish), Effect.sleep(300)))
+    return (restMillis: number) =>
+      Effect.raceAllFirst([assign, release, Effect.andThen(claimAll, Effect.sleep(restMillis))]).pipe(
+        Effect.provide(Shop.layer)
+      )
+  }
+
+  const crashAfter = Effect.fnUntraced(function* (commits: number) {
+    const servers = new Servers()
+    const Shop = servers.partitions(2)
+    const wishes = [
+      [ada!, first!],
+      [ada!, second!]
+    ] as const
+    const hasCrashed = yield* crashing(servers, commits, (Shop) => shop(Shop, wishes)(0))
+    yield* shop(Shop, [[bob!, second!]])(30_000)
+    const all = (map: typeof owners) =>
+      Effect.map(Effect.provide(Shop.all(map.entries()), Shop.layer), (all) => all.flat())
+    const used = (yield* all(emails)).map(([customer, email]) => [email, customer] as const)
+    assert.isNotEmpty(used)
+    assert.sameDeepMembers(used, yield* all(owners), `after ${commits} commits`)
+    return hasCrashed
+  })
+  let commits = 1
+  while (await simulate(crashAfter(commits))) commits++
+  assert.isAbove(commits, 12)
+})
