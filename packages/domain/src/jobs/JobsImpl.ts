@@ -57,6 +57,7 @@ import type { StoredJob } from "./stored/JobKeys.ts"
 import { queueControls } from "./stored/limits/controls.ts"
 import type { JobLimits } from "./stored/limits/JobLimits.ts"
 import { invalidJobInput } from "./stored/newJob.ts"
+import { isSentId, OutboxCells } from "./stored/OutboxCells.ts"
 import { failureOf, reasonOf, registered } from "./stored/outputs/failureOf.ts"
 import { optionOf, outputOf, type Outputs } from "./stored/outputs/Outputs.ts"
 import type { Completion, JobStates } from "./stored/states/JobStates.ts"
@@ -580,7 +581,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.#base.operation("remove", (tx) => {
       const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
-      if (job === undefined) return deleteRowsAt(tx, this.name, id, rows)
+      if (job === undefined)
+        return deleteRowsAt(tx, this.name, id, rows) || (isSentId(id) && new OutboxCells(this.name).remove(tx, id))
       noteValueRemoval(this.#queue, tx, id)
       this.#cells.remove(tx, job)
       // A `used` record is no job any more. It only keeps an id taken, or a result stored.

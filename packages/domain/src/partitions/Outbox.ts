@@ -1,30 +1,42 @@
 /**
  * Carries the jobs of one queue from one partition to another, exactly once, for `send` of `Partitions.ts`. A
- * *partition* is one of several independent stores. `Relay.ts` decides when the jobs are carried.
+ * partition is one of several independent stores. `Relay.ts` decides when the jobs are carried.
  *
- * The sender's transaction puts the job into a map of its own partition, the outbox. Any process may then relay it:
+ * The sender's transaction puts the job into the queue's outbox in its own partition (`OutboxCells.ts`). Any process
+ * may then relay it:
  *
- * 1. It reads the target's *receipt* for this source: the ids of the last batch that has arrived.
+ * 1. It reads the target's receipt for this source: the ids of the last batch that has arrived.
  * 2. It removes these from the outbox, and then reads the next batch.
  * 3. One transaction in the target adds the jobs and replaces the receipt, unless the receipt has changed since step 1.
+ *    That transaction waits while a backup pauses arrivals (`ArrivalPause.ts`).
  *
  * So a receipt is replaced only after its jobs have left the outbox, and a relay that is late adds nothing. This needs
  * no lease and no clock, and keeps one receipt for each pair of partitions.
+ *
+ * A relay may stall during a restore of all partitions. What it has read before says nothing about the restored stores.
+ * So the removal needs the epoch that the source had before step 1, and step 3 the target's epoch of step 1.
+ * docs/internals/PARTITIONS.md has the proof.
  */
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
-import type { StoreError } from "../backend/StoreError.ts"
+import * as Result from "effect/Result"
+import { isTooLarge, unavailable } from "../backend/errors.ts"
+import { StoreError } from "../backend/StoreError.ts"
 import type { Collection } from "../collections/base/Collection.ts"
-import * as DMap from "../collections/map/DMap.ts"
-import { Value } from "../core/values/Value.ts"
+import { epochOf } from "../core/commits/Version.ts"
+import { type Key, successor } from "../core/keys/Key.ts"
+import { restoreMarker } from "../core/SystemKeys.ts"
+import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
 import { maxRecordBytes, maxTimedJobs } from "../jobs/stored/JobCells.ts"
+import { OutboxCells, sentId } from "../jobs/stored/OutboxCells.ts"
+import { refuseDuringRestore } from "../store/restoreMarker.ts"
 import { inSmallSteps } from "../store/StepLimit.ts"
 import { Store } from "../store/Store.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { checkRoomToGrow } from "../transaction/kernel/refusals.ts"
+import type { Item, TxView } from "../transaction/kernel/TxView.ts"
 import * as Tx from "../transaction/Tx.ts"
+import { pauses, waitWhilePaused } from "./ArrivalPause.ts"
 
 /** A partition and its store. */
 export interface End {
@@ -32,92 +44,158 @@ export interface End {
   readonly store: StoreShape
 }
 
+/** One pass of a relay through the jobs for a partition. */
+interface Pass {
+  readonly source: End
+  readonly target: End
+  readonly sourceEpoch: number
+  /** The jobs before this key have arrived, or are skipped. */
+  start: Key
+  /** The first job that this process can't relay. */
+  skipped?: Skipped
+}
+
+export interface Skipped {
+  readonly id: string
+  readonly error: StoreError
+}
+
+interface Receipt {
+  readonly ids: ReadonlyArray<string>
+  readonly epoch: number
+}
+
+const newEpoch = unavailable("A partition has begun a new epoch during a relay")
+
+/** Returns the epoch in which a transaction reads. Throws while the store is being restored. */
+const epochIn = (tx: TxView): number => {
+  refuseDuringRestore(tx)
+  return epochOf(tx.version)
+}
+
 export class Outbox<A> {
   private readonly jobs: DJobs<A, any, any>
   private readonly base: Collection<A>
-  /**
-   * The outbox: the jobs by their target partition and their id. A value has the encoded bytes of a job's value, so the
-   * queue's Schemas and migrations can read it.
-   */
-  private readonly waiting: DMap.DMap<readonly [number, string], Uint8Array>
-  /** The receipt for each source partition. */
-  private readonly receipts: DMap.DMap<number, ReadonlyArray<string>>
+  private readonly cells: OutboxCells
 
   constructor(jobs: DJobs<A, any, any>, base: Collection<A>) {
     this.jobs = jobs
     this.base = base
-    const key = Schema.Tuple([Schema.Int, Schema.String])
-    this.waiting = DMap.make(`${jobs.name}.outbox`, { key, value: Schema.Uint8Array, partitionBy: "local" })
-    this.receipts = DMap.make(`${jobs.name}.receipts`, {
-      key: Schema.Int,
-      value: Schema.Array(Schema.String),
-      partitionBy: "local"
-    })
+    this.cells = new OutboxCells(jobs.name)
   }
 
   /** Puts a job into the outbox of the present store. */
   put(target: number, value: A, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
-    const base = this.base
-    const encoded = base.operation("send", (tx) => {
+    const { base, cells } = this
+    return base.operation("send", (tx) => {
       const job = base.values.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxRecordBytes)
-      // The time comes first, so that old jobs leave first.
-      const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${engine.uniqueNumber().toString(36)}`
-      return { id, bytes: job.bytes }
+      tx.set(cells.keyOf(sentId(target, tx.nowMillis(), engine.clientId + engine.uniqueNumber().toString(36))), job)
     })
-    return Effect.flatMap(encoded, ({ bytes, id }) => this.waiting.set([target, id], bytes))
+  }
+
+  /** Returns the partitions for which the present store has jobs. Costs one read for each, and one more. */
+  targets(): Effect.Effect<ReadonlyArray<number>, StoreError, any> {
+    return this.base.operation("relay", (tx) => this.cells.oldest(tx).map(({ target }) => target))
   }
 
   /**
-   * Returns the partitions for which the present store has jobs, from the index `first` on. Costs one read for each,
-   * and one more.
+   * Relays the jobs that the outbox of `source` has for `target`. It skips those that this process can't read, and
+   * those that are too large for the target. Returns the first of them.
    */
-  targets(first = 0): Effect.Effect<ReadonlyArray<number>, StoreError, Store> {
-    return Effect.flatMap(this.waiting.keys({ from: [first, ""], limit: 1 }), ([key]) =>
-      key === undefined ? Effect.succeed([]) : Effect.map(this.targets(key[0] + 1), (more) => [key[0], ...more])
-    )
-  }
-
-  /** Relays jobs until the outbox of `source` has none for `target`. */
-  relay(source: End, target: End): Effect.Effect<void, StoreError, any> {
-    const batch = inSmallSteps(maxTimedJobs, (limit) => this.relayBatch(source, target, limit))
-    return Effect.asVoid(Effect.repeat(batch, { while: (isMore) => isMore }))
-  }
-
-  private relayBatch(source: End, target: End, limit: number): Effect.Effect<boolean, StoreError, any> {
-    const inSource = Effect.provideService(Store, source.store)
-    const inTarget = Effect.provideService(Store, target.store)
-    const readReceipt = Effect.map(
-      this.receipts.get(source.index),
-      Option.getOrElse((): ReadonlyArray<string> => [])
-    )
+  relay(source: End, target: End): Effect.Effect<Skipped | undefined, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const base = this.base
-      const receipt = yield* inTarget(readReceipt)
-      yield* inSource(this.waiting.removeMany(receipt.map((id) => [target.index, id] as const)))
-      const batch = yield* inSource(this.waiting.entries({ prefix: [target.index], limit }))
+      const sourceEpoch = yield* this.step(source, epochIn)
+      const pass: Pass = { source, target, sourceEpoch, start: this.cells.rangeTo(target.index).start }
+      const batch = inSmallSteps(maxTimedJobs, (limit) => this.relayBatch(pass, limit))
+      yield* Effect.repeat(batch, { while: (isMore) => isMore })
+      return pass.skipped
+    }).pipe(Effect.retry({ while: (error) => error === newEpoch }))
+  }
+
+  private step<B>({ store }: End, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
+    return Effect.provideService(this.base.operation("relay", run), Store, store)
+  }
+
+  private relayBatch(pass: Pass, limit: number): Effect.Effect<boolean, StoreError, any> {
+    const { base, cells } = this
+    const { source, target } = pass
+    return Effect.gen({ self: this }, function* () {
+      const receipt = yield* this.step(target, (tx) => this.receiptIn(tx, source))
+      if (receipt.ids.length > 0) yield* this.step(source, (tx) => this.removeArrived(tx, receipt, pass))
+      const batch = yield* this.step(source, (tx) =>
+        base.values.convertAll(tx.range({ ...cells.rangeTo(target.index), start: pass.start, limit }), (item) => ({
+          id: cells.jobAt(item.key).id,
+          value: this.read(tx, item)
+        }))
+      )
       if (batch.length === 0) return false
-      const jobs = yield* inSource(
-        base.operation("relay", (tx) =>
-          base.values.convertAll(batch, ([, bytes]) => {
-            const job = new Value(bytes)
-            // Fails for a job with fields that this process does not know. The job then waits for a process of a newer
-            // release.
-            base.values.checkComplete(tx, job, base.items)
-            return { value: base.values.decode(tx, job, base.items) }
-          })
-        )
+      const jobs: Array<{ readonly id: string; readonly value: A }> = []
+      for (const { id, value } of batch) {
+        if (Result.isSuccess(value)) jobs.push({ id, value: value.success })
+        else pass.skipped ??= { id, error: value.failure }
+      }
+      const arrival = Effect.catchIf(
+        this.arrive(pass, receipt, jobs),
+        (error) => isTooLarge(error) && jobs.length === 1,
+        (error) => {
+          pass.skipped ??= { id: jobs[0]!.id, error }
+          return Effect.succeed(true)
+        }
       )
-      const ids = batch.map(([[, id]]) => id)
-      // The jobs are added only if the receipt is unchanged. No two batches share an id, so comparing the first ids is
-      // enough.
-      const arrive = Effect.flatMap(readReceipt, ([first]) =>
-        first === receipt[0]
-          ? Effect.andThen(this.jobs.addMany(jobs), this.receipts.set(source.index, ids))
-          : Effect.void
-      )
-      yield* inTarget(Tx.transact(arrive))
+      // If another relay was first, its batch may lack some of these jobs. So the next batch starts at the same key.
+      if (jobs.length === 0 || (yield* arrival)) pass.start = successor(cells.keyOf(batch.at(-1)!.id))
       return true
     })
+  }
+
+  private receiptIn(tx: TxView, source: End): Receipt {
+    const key = this.cells.receiptKey(source.index)
+    tx.prefetch([restoreMarker, key], [])
+    const value = tx.get(key)
+    // Only `arrive` writes this cell.
+    return { ids: value === undefined ? [] : (jsonOf(value) as ReadonlyArray<string>), epoch: epochIn(tx) }
+  }
+
+  private removeArrived(tx: TxView, { ids }: Receipt, { sourceEpoch }: Pass): void {
+    tx.prefetch([restoreMarker, ...ids.map((id) => this.cells.keyOf(id))], [])
+    if (epochIn(tx) !== sourceEpoch) throw newEpoch
+    for (const id of ids) this.cells.remove(tx, id)
+  }
+
+  /** Decodes a job. A job with fields that this process does not know must wait for a process of a newer release. */
+  private read(tx: TxView, { key, value }: Item): Result.Result<A, StoreError> {
+    try {
+      this.base.values.checkComplete(tx, value, key)
+      return Result.succeed(this.base.values.decode(tx, value, key))
+    } catch (error) {
+      if (StoreError.is(error) && ["Undecodable", "InvalidInput"].includes(error.reason._tag)) return Result.fail(error)
+      throw error
+    }
+  }
+
+  /** Step 3. Returns whether it has added the jobs. */
+  private arrive(
+    { source, target }: Pass,
+    receipt: Receipt,
+    jobs: ReadonlyArray<{ readonly id: string; readonly value: A }>
+  ): Effect.Effect<boolean, StoreError, any> {
+    const key = this.cells.receiptKey(source.index)
+    const replaceReceipt = this.base.operation("relay", (tx) => {
+      tx.prefetch([restoreMarker, key], [pauses])
+      const { epoch, ids } = this.receiptIn(tx, source)
+      if (epoch !== receipt.epoch) throw newEpoch
+      // No two batches share an id, so comparing the first ids is enough.
+      if (ids[0] !== receipt.ids[0]) return false
+      waitWhilePaused(tx)
+      tx.set(key, jsonValue(jobs.map(({ id }) => id)))
+      return true
+    })
+    const add = this.jobs.addMany(jobs.map(({ value }) => ({ value })))
+    return Effect.provideService(
+      Tx.transact(Effect.tap(replaceReceipt, (isReplaced) => (isReplaced ? add : Effect.void))),
+      Store,
+      target.store
+    )
   }
 }

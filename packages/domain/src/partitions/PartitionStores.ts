@@ -31,6 +31,8 @@ export interface PartitionStores<out E> {
   readonly outages: ReadonlyArray<Outages>
   /** Whether the store of a partition has been open and verified at any time. */
   readonly hasAnswered: (index: number) => boolean
+  /** Returns the store of a partition if it is open, without a check of its marker. */
+  readonly unchecked: (index: number) => StoreShape | undefined
   /** Returns `undefined` for a store that is none of these. */
   readonly indexOf: (store: StoreShape) => number | undefined
   /** Runs an effect with the services of the Layer, until that closes. */
@@ -112,7 +114,8 @@ export const make = Effect.fnUntraced(function* <E, R>(
       })
   )
   const hasAnswered = (index: number) => slots[index]!.verifiedIn !== undefined
-  const all: PartitionStores<E> = { count, at, fork, outages, hasAnswered, indexOf: (store) => indexes.get(store) }
+  const unchecked = (index: number) => slots[index]!.partition?.store
+  const all: PartitionStores<E> = { count, at, fork, outages, hasAnswered, unchecked, indexOf: (store) => indexes.get(store) }
   return all
 })
 

@@ -16,8 +16,12 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { FileSystem } from "effect/FileSystem"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
+import type { Summary } from "../admin/backup/Backup.ts"
 import type { Backend } from "../backend/Backend.ts"
 import { isOutage } from "../backend/errors.ts"
 import { wholeNumber, wholeOption } from "../backend/input/numbers.ts"
@@ -33,8 +37,10 @@ import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 import * as PartitionLayers from "./PartitionLayers.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
+import { type BackupOptions, type RestoreOptions, WholeSet } from "./WholeSet.ts"
 
 export { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
+export type { BackupOptions, RestoreOptions } from "./WholeSet.ts"
 
 /** Options of `Service`. */
 export interface Options<E, R, S = never, E2 = never, R2 = never> {
@@ -95,7 +101,7 @@ export interface PartitionsClass<
    */
   readonly get: (key: PartitionKey) => Layer.Layer<Store | S, E | StoreError, Self>
   /**
-   * The store of the partition with this index, for a backup or a migration.
+   * The store of the partition with this index, for a migration or a stream that resumes.
    *
    * - Errors: `InvalidInput` unless the index is from 0 to `count - 1`.
    * - Cost: no round trip once the partition is open.
@@ -143,6 +149,38 @@ export interface PartitionsClass<
     handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<B2, X, R3> & NoPromise<B2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store | S>>
+  /**
+   * Backs up all partitions into a directory, while the application runs. After a `restore`, each `send` has taken
+   * effect once, or is gone together with its transaction. Returns a summary of each partition's file.
+   *
+   * It needs no `layer` of this class, and starts nothing of the option `layer`.
+   *
+   * - Errors: those of `Backup.toFile`. `InvalidInput` if a store is not its partition. `Unavailable` if a partition
+   *   does not answer, or the copies take longer than `maxPause` to end.
+   * - Conflicts: sent jobs wait in their outboxes for a few round trips at the end. Nothing else pauses.
+   * - Cost: that of `Backup.toFile` and 3 commits, in all partitions at the same time.
+   */
+  readonly backup: (
+    directory: string,
+    options?: BackupOptions
+  ) => Effect.Effect<ReadonlyArray<Summary>, E | StoreError | PlatformError, R | FileSystem>
+  /**
+   * Makes all partitions equal to what `backup` has written. It checks all files and stores before it changes any.
+   * Then it closes all partitions, fills them, and opens them. If it fails after the checks or is killed, run it again
+   * with `replace`. Returns a summary of each partition's file.
+   *
+   * Run it without the `layer` of this class, which would make empty stores a new set, and refuses closed ones.
+   *
+   * - Errors: those of `Backup.restore`. `InvalidInput` unless the files are all those of one backup with this `count`.
+   * - Conflicts: it stops all other use of the partitions.
+   * - Cost: that of `Backup.restore`, in 16 partitions at a time.
+   */
+  readonly restore: (
+    directory: string,
+    options?: RestoreOptions
+  ) => Effect.Effect<ReadonlyArray<Summary>, E | StoreError | PlatformError, R | FileSystem>
+  /** Internal. The command line finds the partitions of a module by this member. */
+  readonly "~wholeSet": WholeSet<E, R>
 }
 
 const maxCount = 1024
@@ -205,6 +243,12 @@ export const Service =
       )
       return { ...shared, servicesAt }
     })
+    const wholeSet = new WholeSet<E, R1>({
+      name: id,
+      count,
+      layerOf: (index) => Store.layer(backend(index), { ...options.store, reportMillis: 0 }),
+      running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+    })
     const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,
       layer: Layer.effect(tag, Effect.flatMap(opened, withLayers)),
@@ -234,6 +278,9 @@ export const Service =
         Effect.flatMap(Effect.all([tag, checked(() => indexOf(key, count))]), ([{ relay }, target]) =>
           relay.send(jobs, target, value)
         ),
+      backup: (directory, given) => wholeSet.backup(directory, given),
+      restore: (directory, given) => wholeSet.restore(directory, given),
+      "~wholeSet": wholeSet,
       worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given))
     }
     return Object.assign(tag, statics)

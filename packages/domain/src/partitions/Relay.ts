@@ -42,6 +42,8 @@ export class Relay<E> {
    * more, because a job was sent meanwhile, or it has failed.
    */
   private readonly running = new Map<string, { isNeeded: boolean }>()
+  /** The id of the skipped job that each relay has last warned of. Each pass finds that job again. */
+  private readonly warnedOf = new Map<string, string>()
 
   constructor(stores: PartitionStores<E>) {
     this.stores = stores
@@ -86,7 +88,16 @@ export class Relay<E> {
       const state = { isNeeded: true }
       this.running.set(key, state)
       const end = (index: number) => Effect.map(this.stores.at(index), (store) => ({ index, store }))
-      const relay = Effect.flatMap(Effect.all([end(source), end(target)]), (ends) => outbox.relay(...ends))
+      const relay = Effect.all([end(source), end(target)]).pipe(
+        Effect.flatMap((ends) => outbox.relay(...ends)),
+        Effect.flatMap((skipped) => {
+          if (skipped === undefined || this.warnedOf.get(key) === skipped.id) return Effect.void
+          this.warnedOf.set(key, skipped.id)
+          return Effect.logWarning(
+            `The job ${JSON.stringify(skipped.id)} of ${JSON.stringify(name)} waits in partition ${source}, because this process cannot add it in partition ${target}. Other jobs go on. Start a worker that can, or remove the job in partition ${source}. ${skipped.error.message}`
+          )
+        })
+      )
       const attempt = Effect.catchCause(this.stores.outages[target]!.retry(relay, isOutage), (cause) => {
         state.isNeeded = true
         const message = `Jobs of ${JSON.stringify(name)} wait in partition ${source}, because they cannot be added in partition ${target} now. None is lost. This process tries again.`

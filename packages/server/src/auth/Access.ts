@@ -11,6 +11,7 @@
  * | cleanup actions | its own | the same, if it may do itself what the action does |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
  * | latches | by the right | counts down and resets, by the right |
+ * | pauses of arrivals in a partition | all | deletes them, if it may write or lock anything |
  * | barriers, elections | none | none: their parties write each other's cells |
  *
  * When a session ends, another process may run its cleanup actions, with that process's rights. So a user's cleanup
@@ -116,6 +117,7 @@ export class Access {
       ...this.latches,
       only(SystemKeys.restoreMarker),
       only(SystemKeys.partitionMarker),
+      keysBelow(SystemKeys.arrivalPauses),
       only(StoreIdentity.originKey),
       only(originKey)
     ]
@@ -169,6 +171,8 @@ export class Access {
       case "Add":
         return isCovered(this.latches, only(write.key)) && isNames(write.key, 2)
       case "Delete":
+        // A relay deletes a backup's pause when that has expired. Deleting it earlier only makes the backup fail.
+        if (write.key.startsWith(SystemKeys.arrivalPauses)) return this.mayOpenSessions
         // A user may give up what it holds, even without the right to take it again.
         return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], only(write.key))
       default:

@@ -16,6 +16,7 @@ import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 import { controlsKey } from "../../jobs/stored/limits/controls.ts"
 import * as Gates from "../../jobs/stored/limits/gates.ts"
 import { groupOf } from "../../jobs/stored/newJob.ts"
+import { isSentId, OutboxCells } from "../../jobs/stored/OutboxCells.ts"
 import { StoredFailure } from "../../jobs/stored/outputs/FailureLog.ts"
 import { Output } from "../../jobs/stored/outputs/outputCodec.ts"
 import { Death, OnDeadQueue } from "../../jobs/stored/states/OnDeadQueue.ts"
@@ -149,6 +150,9 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ hasOnDead: Schema.Literal(true) }),
     Schema.Struct({ valueOfDeath: Schema.String, value }),
     Schema.Struct({ death: Death }),
+    // A job that waits for another partition, and the last jobs that have arrived from one.
+    Schema.Struct({ sent: Schema.String.check(Schema.makeFilter(isSentId, { expected: "the id of a sent job" })), value }),
+    Schema.Struct({ fromPartition: Schema.Int, receipt: Schema.Array(Schema.String) }),
     // A row of the inbox. Its JSON is a string, because JavaScript would round large numbers.
     Schema.Struct({
       inbox: Schema.String.check(Schema.makeFilter(isJsonObject, { expected: "the JSON of an object" }))
@@ -165,13 +169,16 @@ const writeRow = (tx: TxView, queue: string, json: string, index: number): void 
 }
 
 /** Returns the line of a cell. */
-const lineAt = (cells: JobCells, onDeadQueue: OnDeadQueue, controls: Key, { key, value: stored }: Item): Line => {
+const lineAt = (cells: JobCells, onDeadQueue: OnDeadQueue, outbox: OutboxCells, controls: Key, { key, value: stored }: Item): Line => {
   if (key.startsWith(InboxCells.all.start)) return { inbox: InboxCells.textOf(stored) }
   if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
   if (key === onDeadQueue.wanted) return { hasOnDead: true }
   if (key.startsWith(onDeadQueue.list)) return { death: jsonOf(stored) }
   if (key.startsWith(onDeadQueue.values))
     return { valueOfDeath: decode(key.slice(onDeadQueue.values.length))[0], value: stored }
+  if (key.startsWith(outbox.jobs)) return { sent: outbox.jobAt(key).id, value: stored }
+  if (key.startsWith(outbox.receipts))
+    return { fromPartition: decode(key.slice(outbox.receipts.length))[0], receipt: jsonOf(stored) }
   if (key.startsWith(cells.groups.gates)) {
     const [ofGroup] = decode(key.slice(cells.groups.gates.length))
     return { ofGroup, gate: withoutUndefined({ ...(jsonOf(stored) as Gates.Gate), lapse: undefined }) }
@@ -197,7 +204,7 @@ const lineAt = (cells: JobCells, onDeadQueue: OnDeadQueue, controls: Key, { key,
 }
 
 /** Returns the function that finds the cell of a line. */
-const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue) => {
+const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue, outbox: OutboxCells) => {
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(cells.name)}`)
   return (line: Line) => {
     const {
@@ -215,6 +222,8 @@ const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue) => {
     if (line["hasOnDead"] === true) return onDeadQueue.wanted
     if (line["death"] !== undefined) return onDeadQueue.keyOf(line["death"])
     if (line["valueOfDeath"] !== undefined) return ids.encode(onDeadQueue.values, line["valueOfDeath"])
+    if (line["sent"] !== undefined) return ids.encode(outbox.jobs, line["sent"])
+    if (line["receipt"] !== undefined) return outbox.receiptKey(line["fromPartition"])
     if (scheduleSet !== undefined) return ids.encode(cells.scheduleSets, scheduleSet)
     if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
     if (ofGroup !== undefined) return cells.groups.gateKey(groupOf(ofGroup).key)
@@ -230,7 +239,8 @@ const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue) => {
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const onDeadQueue = new OnDeadQueue(base.name)
-  const cellOf = cellsOfLines(cells, onDeadQueue)
+  const outbox = new OutboxCells(base.name)
+  const cellOf = cellsOfLines(cells, onDeadQueue, outbox)
   const controls = controlsKey(base.name)
   const schema = lineOf()
   return {
@@ -244,11 +254,13 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.scheduleSets),
       keysWithin(cells.failures.prefix),
       keysWithin(onDeadQueue.prefix),
+      keysWithin(outbox.jobs),
+      keysWithin(outbox.receipts),
       InboxCells.rangeOf(base.name)
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: (item) => lineAt(cells, onDeadQueue, controls, item),
+    read: (item) => lineAt(cells, onDeadQueue, outbox, controls, item),
     cellOf,
     prefetch: (tx, lines) =>
       JobCells.prefetchJobs(
@@ -265,7 +277,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       const { gate, ofGroup } = line
       if (gate !== undefined)
         return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
-      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"]
+      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"] ?? line["receipt"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.

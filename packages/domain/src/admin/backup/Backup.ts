@@ -8,24 +8,21 @@
  *
  * A backup has the stored bytes of everything at one version: collections, tuple spaces, indexes, schemas and the rights
  * of a server's users. It needs no Schema, and it is not encrypted. For single collections as text, see `Archive`.
+ * For all partitions of a set, use their `backup` and `restore`.
  */
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
-import { corrupt, unavailable } from "../../backend/errors.ts"
-import { StoreError } from "../../backend/StoreError.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { Fences } from "../../sessions/LockFences.ts"
 import { Store } from "../../store/Store.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
-import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
-import { refuseIfMoved } from "../move/refuseIfMoved.ts"
-import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { copyFirstPlace } from "./copyFirstPlace.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
-import { checkLimits, isBackedUp, Restorer, withoutEpochs } from "./Restorer.ts"
+import { withoutEpochs } from "./Restorer.ts"
+import { asRestore, encodeFrames, prepareRestore, readFrames, whileClosed } from "./steps.ts"
 import { writeAtomically } from "./writeAtomically.ts"
 
 /** Describes a complete backup. */
@@ -41,6 +38,8 @@ export interface Summary {
   readonly bytes: number
   /** Identifies the backup: 64 hexadecimal digits. */
   readonly checksum: string
+  /** Only if this is one file of a backup of all partitions. `backup` is a random name that all its files have. */
+  readonly partition?: { readonly backup: string; readonly index: number; readonly count: number }
 }
 
 /** How far the work has come. A restore verifies the backup, clears the store, and writes to it. */
@@ -72,11 +71,6 @@ export interface RestoreOptions<Id> extends Options<Id> {
 
 const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => store ?? (Store as StoreKey<any>)
 
-const recordsOf = (frame: Frame) => (frame._tag === "Records" ? frame.records : [])
-
-const withoutTransient = (frame: Frame): Frame =>
-  frame._tag === "End" ? frame : { ...frame, records: frame.records.filter(({ key }) => isBackedUp(key)) }
-
 /**
  * Streams the bytes of a backup, while others use the store. It has every commit that was acknowledged before it began,
  * and delays no writer. If the stream fails, `verify` and `restore` refuse what it has emitted.
@@ -91,11 +85,7 @@ export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stre
   Stream.unwrap(
     Effect.map(Effect.andThen(onlyOutside("A backup"), storeIn(storeOf(options))), ({ engine }) => {
       const frames = options.force === true ? copyFirstPlace(engine.backend) : copyStore(engine.backend)
-      let bytes = 0
-      return Stream.tap(encode(Stream.map(frames, withoutTransient)), ({ length }) => {
-        bytes += length
-        return options.onProgress?.({ phase: "backup", bytes }) ?? Effect.void
-      })
+      return encodeFrames(frames, options.onProgress)
     })
   )
 
@@ -130,25 +120,6 @@ export const toFile = <Id = Store>(
  */
 export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError, FileSystem.FileSystem> =>
   Stream.unwrap(Effect.map(FileSystem.FileSystem, (fs) => fs.stream(path, { chunkSize: 1024 * 1024 })))
-
-/** Reads a backup to its end. `use` gets each frame whose checksum is right. */
-const readFrames = Effect.fnUntraced(function* <E, R, R2>(
-  backup: Stream.Stream<Uint8Array, E, R>,
-  use: (frame: CheckedFrame) => Effect.Effect<void, StoreError, R2>
-) {
-  let records = 0
-  let summary: Summary | undefined
-  yield* Stream.runForEach(decode(backup), (frame) => {
-    if (frame._tag === "Records") records += frame.records.length
-    else {
-      const { checksum, endBytes: bytes, identity, takenMillis, version } = frame
-      summary = { identity, version, takenMillis, records, bytes, checksum }
-    }
-    return use(frame)
-  })
-  // `decode` fails without the last frame.
-  return summary!
-})
 
 /**
  * Checks that a backup is complete, and that each byte is as it was written. Needs no store. Fails with `Corrupt`, or
@@ -186,34 +157,12 @@ export const restore = <E, R, Id = Store>(
   options: RestoreOptions<Id> = {}
 ): Effect.Effect<Summary, E | StoreError, R | Id> =>
   Effect.gen(function* () {
-    const { onProgress = () => Effect.void, replace = false } = options
-    const { engine } = yield* storeIn(storeOf(options))
-    const steps = new Restorer(storeOf(options), engine)
-    yield* refuseIfMoved(storeOf(options))
-    yield* steps.check(replace)
-    const summary = yield* readFrames(backup, (frame) =>
-      Effect.andThen(
-        checkLimits(recordsOf(frame), engine.limits),
-        onProgress({ phase: "verify", bytes: frame.endBytes })
-      )
-    )
-    yield* steps.begin(summary, replace)
-    const replaceCells = Effect.gen(function* () {
-      yield* onProgress({ phase: "clear", bytes: 0 })
-      yield* steps.clear
-      const written = yield* readFrames(backup, (frame) =>
-        Effect.andThen(steps.write(recordsOf(frame)), onProgress({ phase: "write", bytes: frame.endBytes }))
-      )
-      if (written.checksum !== summary.checksum) return yield* backupHasChanged()
-      yield* steps.finish
-    })
-    yield* Effect.mapError(replaceCells, (error) => (StoreError.is(error) ? unfinished(error) : error))
+    const { onProgress, replace = false } = options
+    const { close, fill, open, summary } = yield* prepareRestore(backup, storeOf(options), replace, onProgress)
+    yield* close
+    yield* whileClosed(Effect.andThen(fill, open))
     return summary
-  }).pipe(
-    (self) => Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)),
-    // The restore ends all sessions, so its transactions must not check the locks that the caller may hold.
-    Effect.provideService(Fences, [])
-  )
+  }).pipe(asRestore)
 
 /**
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
@@ -232,15 +181,3 @@ export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {})
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.raiseEpoch?.(version) ?? withoutEpochs()
   })
-
-const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
-
-/**
- * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
- * replaced.
- */
-const unfinished = (cause: StoreError): StoreError => {
-  const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
-  const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`
-  return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })
-}

@@ -8,7 +8,8 @@
  * 3. It ends all sessions, and deletes all other cells.
  * 4. It writes the records. Cleanup actions are *staged*: their keys get the marker's key as a prefix, so that no
  *    process runs them on a part of the data.
- * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
+ * 5. It runs the cleanup actions, as if all processes of the backup had died.
+ * 6. It deletes the marker.
  */
 import * as Effect from "effect/Effect"
 import { invalidInput, isTooLarge, limitExceeded, unavailable } from "../../backend/errors.ts"
@@ -22,7 +23,7 @@ import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { claimOf } from "../../core/MoveCells.ts"
 import { cleanupPrefix, prefixes, sidOf } from "../../core/sessions/SessionCells.ts"
 import { identityOf, type Origin, originKey, originOf, type Seen } from "../../core/StoreIdentity.ts"
-import { auditLog, moves, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
+import { arrivalPauses, auditLog, moves, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
@@ -42,7 +43,7 @@ const maxStepBytes = 1024 * 1024
 const maxDeletedCells = 256
 
 /** Cells that mean nothing without the processes that wrote them, or in another place. */
-const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restoreMarker, moves]
+const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restoreMarker, moves, arrivalPauses]
 
 /** Whether a key belongs into a backup. */
 export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key.startsWith(prefix))
@@ -234,7 +235,7 @@ export class Restorer {
   }
 
   /** Step 5. */
-  get finish(): Effect.Effect<void, StoreError, any> {
+  get cleanUp(): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
       const { end } = keysBelow(prefixes.cleanup)
@@ -245,8 +246,12 @@ export class Restorer {
         yield* Sessions.runCleanup(this.store, sid)
         start = prefixEnd(cleanupPrefix(sid))
       }
-      yield* this.step("finish", (tx) => tx.delete(restoreMarker))
     })
+  }
+
+  /** Step 6. */
+  get finish(): Effect.Effect<void, StoreError, any> {
+    return this.step("finish", (tx) => tx.delete(restoreMarker))
   }
 
   /** Deletes all cells of a range, in steps. Calls `use` with each one. */

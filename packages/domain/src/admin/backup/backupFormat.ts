@@ -7,6 +7,7 @@
  * | frame, many times | the length of its body (4), the same with all bits flipped (4), the body, a checksum (32) |
  * | body of records | 1, then for each record: the lengths of its key (4) and its value (4), the key, the value |
  * | body of the last frame | 2, the version of the store (float64), the wall time in milliseconds since 1970 (float64), the identity of the store |
+ * | end of that body, in a backup of all partitions | a zero byte, then `Summary.partition` as JSON |
  *
  * A record sets a key. If the length of its value is `ffffffff`, it deletes the key. The last record of a key counts.
  *
@@ -15,12 +16,14 @@
  */
 import * as Effect from "effect/Effect"
 import * as Hex from "effect/encoding/Hex"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { corrupt, invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Version } from "../../core/commits/Version.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
+import type { Summary } from "./Backup.ts"
 
 /** The format that this version of Weft writes and reads. */
 const format = 1
@@ -43,7 +46,7 @@ export interface BackupRecord {
 
 export type Frame =
   | { readonly _tag: "Records"; readonly records: ReadonlyArray<BackupRecord> }
-  | { readonly _tag: "End"; readonly version: Version; readonly takenMillis: number; readonly identity: string }
+  | ({ readonly _tag: "End" } & Pick<Summary, "identity" | "partition" | "takenMillis" | "version">)
 
 /** A frame that was read. `endBytes`: where it ends in the backup. */
 export type CheckedFrame = Frame & { readonly checksum: string; readonly endBytes: number }
@@ -115,7 +118,8 @@ const bodiesOf = (frame: Frame): ReadonlyArray<Uint8Array> => {
   body[0] = bodyKinds.end
   viewOf(body).setFloat64(1, frame.version)
   viewOf(body).setFloat64(9, frame.takenMillis)
-  return [concat([body, new TextEncoder().encode(frame.identity)])]
+  const text = frame.partition === undefined ? frame.identity : `${frame.identity}\0${JSON.stringify(frame.partition)}`
+  return [concat([body, new TextEncoder().encode(text)])]
 }
 
 /** Encodes frames. Emits nothing before the first one has come. */
@@ -209,14 +213,21 @@ class Decoder {
   }
 }
 
+const decodePartition = Schema.decodeOption(
+  Schema.fromJsonString(Schema.Struct({ backup: Schema.String, index: Schema.Int, count: Schema.Int }))
+)
+
 /** Returns `undefined` for a body that no backup has. */
 const frameOf = (body: Uint8Array): Frame | undefined => {
   const view = viewOf(body)
   if (body[0] === bodyKinds.end && body.length >= 17) {
     const version = view.getFloat64(1)
     const isVersion = Number.isSafeInteger(version) && version >= 0
-    const identity = new TextDecoder().decode(body.subarray(17))
-    return isVersion ? { _tag: "End", version, takenMillis: view.getFloat64(9), identity } : undefined
+    const [identity = "", json] = new TextDecoder().decode(body.subarray(17)).split("\0")
+    if (!isVersion) return undefined
+    const end: Frame = { _tag: "End", version, takenMillis: view.getFloat64(9), identity }
+    if (json === undefined) return end
+    return Option.getOrUndefined(Option.map(decodePartition(json), (partition) => ({ ...end, partition })))
   }
   const records: Array<BackupRecord> = []
   let at = 1

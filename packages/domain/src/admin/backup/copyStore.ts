@@ -13,6 +13,7 @@
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -215,8 +216,31 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
   })
 }
 
-/** Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one. */
-export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
+/** Time between two frames of a copy that waits for its end. */
+const followMillis = 100
+
+/** Streams the changes until `least` has returned a version, and the buffer has reached that version. */
+const changesUntil = (least: Effect.Effect<Version, StoreError>, buffer: ChangeBuffer): Stream.Stream<Frame, StoreError> =>
+  Stream.unwrap(
+    Effect.map(Effect.forkScoped(least), (fiber) => {
+      const step = Effect.gen(function* () {
+        const version = Option.getOrUndefined(yield* Effect.timeoutOption(Fiber.join(fiber), followMillis))
+        if (version !== undefined) yield* buffer.waitFor(version)
+        const taken = buffer.take()
+        const isDone = version !== undefined && taken.version >= version
+        return [[outsideInbox(taken.records)], isDone ? Option.none() : Option.some(undefined)] as const
+      })
+      return Stream.paginate(undefined, () => step)
+    })
+  )
+
+/**
+ * Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one.
+ *
+ * `beforeEnd` runs when all pages are read, and the copy follows the changes meanwhile. The copy then ends at the
+ * version that `beforeEnd` returns, or at a later one.
+ */
+export const copyStore = (backend: Backend["Service"], beforeEnd?: Effect.Effect<Version, StoreError>): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.gen(function* () {
       const first = yield* backend.read({ keys: [restoreMarker], ranges: [{ ...allKeys, limit: 1 }] })
@@ -236,9 +260,9 @@ export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, Sto
         const next: Position = { from, version, page: hasCaughtUp ? undefined : page }
         return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
       })
-      return Stream.concat(
-        Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step),
-        Stream.suspend(() => lastFrames(backend, buffer))
+      return Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step).pipe(
+        Stream.concat(beforeEnd === undefined ? Stream.empty : changesUntil(beforeEnd, buffer)),
+        Stream.concat(Stream.suspend(() => lastFrames(backend, buffer)))
       )
     })
   )

@@ -18,6 +18,7 @@ import { JobCells } from "../../jobs/stored/JobCells.ts"
 import { keysAfter } from "../../jobs/stored/JobKeys.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 import { controlsKey, controlsOf } from "../../jobs/stored/limits/controls.ts"
+import { OutboxCells, type SentJob } from "../../jobs/stored/OutboxCells.ts"
 import type { StoredFailure } from "../../jobs/stored/outputs/FailureLog.ts"
 import { Store } from "../../store/Store.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -93,6 +94,8 @@ export interface Sample {
   readonly schedules: ReadonlyArray<Job>
   /** The groups that are paused, and have a job that waits. */
   readonly pausedGroups: ReadonlyArray<string>
+  /** For each other partition, the oldest job that waits in the outbox. */
+  readonly sent: ReadonlyArray<SentJob>
 }
 
 /**
@@ -107,6 +110,7 @@ const sampled = { jobs: 50, slots: 2_048 }
 export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> =>
   Operation.make(Store, "inspect.sample", (tx) => {
     const cells = new JobCells(queue)
+    const outbox = new OutboxCells(queue)
     const first = (prefix: Key, limit = sampled.jobs) => ({ ...keysAfter(prefix), limit })
     const last = (prefix: Key) => ({ ...first(prefix), reverse: true })
     const ranges = {
@@ -117,7 +121,8 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       dead: last(cells.lists.dead),
       failing: last(cells.failing),
       schedules: first(cells.schedules),
-      slots: first(cells.groups.slots, sampled.slots)
+      slots: first(cells.groups.slots, sampled.slots),
+      sent: outbox.first()
     }
     tx.prefetch([], Object.values(ranges))
     const jobsIn = (range: Range) => tx.peek(range).map((entry) => cells.jobAt(entry))
@@ -141,7 +146,8 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       failing: idsIn(ranges.failing).flatMap(byId),
       dead: jobsIn(ranges.dead),
       schedules: idsIn(ranges.schedules).flatMap(byId),
-      pausedGroups: [...new Set(paused.map(({ group }) => group))]
+      pausedGroups: [...new Set(paused.map(({ group }) => group))],
+      sent: outbox.oldest(tx)
     }
   })
 

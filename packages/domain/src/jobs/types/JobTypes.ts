@@ -647,7 +647,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly cancel: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
    * Removes a job or a schedule, and frees its id. Also removes the job that was added to follow it under the same id.
-   * Returns whether there was a job, in the queue or in the inbox (`toSql`).
+   * Returns whether there was a job, in the queue, in the inbox (`toSql`), or in the outbox of a partition.
    *
    * **A waiting, delayed or blocked job** is gone at once. Its parents become dead, unless they have
    * `onChildFailure: "continue"`.

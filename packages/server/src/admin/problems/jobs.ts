@@ -208,6 +208,19 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, record }:
   })
 })
 
+/** Reports the oldest job in the queue's outbox if it is late. A job that can't be relayed stays there for ever. */
+const ofOutbox = ({ nowMillis, sample }: JobFacts): Answer | undefined => {
+  const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
+  const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)
+  if (job === undefined) return undefined
+  const others = late.length > 1 ? ` Jobs for ${some(late.length - 1, "other partition")} are late, too.` : ""
+  const waited = minutes(nowMillis - job.sentMillis)
+  return overdue(`job ${JSON.stringify(job.id)} has waited for ${waited} to be sent to partition ${job.target}`, {
+    level: "error",
+    detail: `It is not lost.${others} Check that a worker runs, and that the partition answers. A worker that can't read the job logs why`
+  })
+}
+
 export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const { nowMillis, past, queue, sample } = facts
   const { name: collection } = queue
@@ -222,6 +235,7 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   problems.push(...whole.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
   // If the queue or a schedule has a problem, that is probably also why some jobs have stopped running.
   const explainsSilence = problems.length > 0
+  problems.push(...about({ subject: "job", collection }, ofOutbox(facts)))
   const names = new Set([
     ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ record }) => record.name),
     ...past.parts("queue", collection).map(({ total }) => total.job || undefined)

@@ -3,6 +3,7 @@ import * as Clock from "effect/Clock"
 import * as Config from "effect/Config"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Runtime from "effect/Runtime"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
@@ -18,6 +19,7 @@ import { ofTheStore, statusOf } from "../../admin/status.ts"
 import { administrator } from "../../admin/Viewer.ts"
 import { writeProblemsOf } from "../../admin/writeProblems.ts"
 import * as Members from "../../Members.ts"
+import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
 import { problemLine } from "../../protocol/operators/problemLine.ts"
 import * as RemoteStore from "../../RemoteStore.ts"
 import { readable } from "../collections.ts"
@@ -32,10 +34,13 @@ import {
   ownServer,
   Server,
   showStoreError,
-  target
+  target,
+  type Target
 } from "../common.ts"
 import { json, limit, printPage } from "../flags.ts"
 import { printLine } from "../output.ts"
+import { module, onPartitions, type Partitions } from "../partitions.ts"
+import { progress } from "../progress.ts"
 
 /**
  * The default of the argument `url`. On the machine of a server, `WEFT_STORE` may name the store that it serves instead
@@ -108,35 +113,64 @@ export class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems"
   override readonly [Runtime.errorReported] = false
 }
 
+/** What is wrong with a store. A problem of one partition among many has that partition's index. */
+interface Found {
+  readonly found: ReadonlyArray<Problem & { readonly partition?: number }>
+  readonly isEmpty: boolean
+}
+
+const findProblems = Effect.fnUntraced(function* (ofDisk: ReadonlyArray<string>) {
+  const server = yield* Server
+  const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
+  const cluster = isCluster ? yield* clusterAt(server) : undefined
+  const entries = yield* readable
+  const ofWrites = yield* Effect.flatten(writeProblemsOf((yield* Store).engine.backend))
+  const ofStore = [...ofWrites, ...(cluster?.problems ?? ofDisk)]
+  // The server checks the rights, so this process need not.
+  const status = yield* statusOf(administrator, entries, ofStore, awaitWorkers)
+  return { found: status.problems, isEmpty: entries.length === 0 }
+})
+
+const ofOneStore = Effect.fnUntraced(function* (options: Target) {
+  const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
+  return yield* onStore(options, findProblems(ofDisk)).pipe(
+    // If the disk is full, the file may not even open. Report that as a problem, instead of failing.
+    Effect.catchTag("StoreError", (error) =>
+      ofDisk.length > 0 && error.isOutage
+        ? Effect.succeed({ found: [error.reason.message, ...ofDisk].map((line) => ofTheStore(line)), isEmpty: false })
+        : Effect.fail(error)
+    )
+  )
+})
+
+/** A partition that can't be read is one problem, so that it does not hide those of the others. */
+const ofPartitions = Effect.fnUntraced(function* (all: Partitions) {
+  const count = yield* progress("partitions checked", all.count)
+  const check = (partition: number) =>
+    Effect.provideServiceEffect(findProblems([]), Store, all.open(partition)).pipe(
+      Effect.scoped,
+      Effect.catch(({ message }) => Effect.succeed({ found: [ofTheStore(message)], isEmpty: false })),
+      Effect.map(({ found, isEmpty }) => ({ found: found.map((problem) => ({ partition, ...problem })), isEmpty })),
+      Effect.tap(count(1))
+    )
+  const results = yield* Effect.forEach(all.indexes, check, { concurrency: 64 })
+  return { found: results.flatMap(({ found }) => found), isEmpty: results.every(({ isEmpty }) => isEmpty) }
+}, Effect.scoped)
+
 export const problems = Command.make(
   "problems",
-  target,
-  Effect.fnUntraced(function* ({ json, ...options }) {
-    const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
-    const read = Effect.gen(function* () {
-      const server = yield* Server
-      const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
-      const cluster = isCluster ? yield* clusterAt(server) : undefined
-      const entries = yield* readable
-      const ofWrites = yield* Effect.flatten(writeProblemsOf((yield* Store).engine.backend))
-      const ofStore = [...ofWrites, ...(cluster?.problems ?? ofDisk)]
-      // The server checks the rights, so this process need not.
-      const status = yield* statusOf(administrator, entries, ofStore, awaitWorkers)
-      return { found: status.problems, isEmpty: entries.length === 0 }
-    })
-    const { found, isEmpty } = yield* onStore(options, read).pipe(
-      // If the disk is full, the file may not even open. Report that as a problem, instead of failing.
-      Effect.catchTag("StoreError", (error) =>
-        ofDisk.length > 0 && error.isOutage
-          ? Effect.succeed({ found: [error.reason.message, ...ofDisk].map((line) => ofTheStore(line)), isEmpty: false })
-          : Effect.fail(error)
-      )
-    )
+  { ...target, module },
+  Effect.fnUntraced(function* ({ json, module, ...options }) {
+    const { found, isEmpty }: Found = Option.isSome(module)
+      ? yield* onPartitions(module.value, options, ofPartitions)
+      : yield* ofOneStore(options)
     if (isEmpty) yield* Console.error(`The store has no collections. ${checkAddress}`)
     else if (found.length === 0) yield* Console.error("Nothing is wrong.")
     // A table would cut the lines to the terminal, and a long cause would hide what has failed.
-    for (const problem of found)
-      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${problemLine(problem)}`)
+    for (const problem of found) {
+      const place = problem.partition === undefined ? "" : `partition ${problem.partition}: `
+      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${place}${problemLine(problem)}`)
+    }
     if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
   }, showStoreError)
 ).pipe(

@@ -1,9 +1,10 @@
-/** The commands `weft backup` and `weft restore`. They copy a whole store of any kind into a file, and back. */
+/** The commands `weft backup` and `weft restore`. They copy a store into a file, or all partitions into a directory, and back. */
 import { dirname, join } from "node:path"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import { PlatformError } from "effect/PlatformError"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
@@ -15,8 +16,9 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { hasCode } from "@weft/domain/internal/errors"
 import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "../common.ts"
-import { toggle } from "../flags.ts"
+import { duration, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
+import { module, onPartitions } from "../partitions.ts"
 import { progress } from "../progress.ts"
 import { settingsOf } from "./file.ts"
 
@@ -38,13 +40,14 @@ const showProgress = Effect.fnUntraced(function* (totalBytes?: number) {
   }
 })
 
-const printSummary = (
-  json: boolean,
-  file: string,
-  { bytes, checksum, records, takenMillis, version }: Backup.Summary
-) => {
-  const row = { file, taken: new Date(takenMillis).toISOString(), version: Version.format(version), records, bytes }
-  return printRows(json, [json ? { ...row, version, checksum } : row])
+/** Prints a row for each file. `path` is the one file, or the directory of a backup of all partitions. */
+const printSummaries = (json: boolean, path: string, summaries: ReadonlyArray<Backup.Summary>) => {
+  const rows = summaries.map(({ bytes, checksum, partition, records, takenMillis, version }) => {
+    const taken = new Date(takenMillis).toISOString()
+    const row = { file: path, partition: partition?.index, taken, version: Version.format(version), records, bytes }
+    return json ? { ...row, version, checksum } : row
+  })
+  return printRows(json, rows)
 }
 
 /** Shows an error of the file system after `meaning`, which says what it means for the data. */
@@ -94,7 +97,9 @@ export const backup = Command.make(
   "backup",
   {
     ...target,
-    to: Argument.Path("file").pipe(Argument.withDescription("The new file")),
+    to: Argument.Path("file").pipe(Argument.withDescription("The new file. With --module, a directory")),
+    module,
+    maxPause: duration("max-pause", "With --module: the longest time for which sent jobs can't arrive. Default: 10 seconds"),
     isCorrupted: toggle(
       "corrupted",
       "Saves what can still be read of a corrupt file store. No process may have it open"
@@ -104,18 +109,23 @@ export const backup = Command.make(
       "Copies the old place of a store that has moved, as it was then. For a new place that is lost"
     )
   },
-  ({ force, isCorrupted, json, to, ...options }) =>
+  ({ force, isCorrupted, json, maxPause, module, to, ...options }) =>
     Effect.gen(function* () {
+      if (Option.isSome(module)) {
+        if (force || isCorrupted) return yield* refuse("--force and --corrupted are for one store. Leave out --module.")
+        const given = { maxPause: Option.getOrUndefined(maxPause), onProgress: yield* showProgress() }
+        return yield* onPartitions(module.value, options, (all) => all.backup(to, given))
+      }
       const salvaged = yield* sourceOf(options.store, to, isCorrupted)
-      const copy = Backup.toFile(to, { force, onProgress: yield* showProgress() })
+      const copy = Effect.map(Backup.toFile(to, { force, onProgress: yield* showProgress() }), (summary) => [summary])
       return yield* salvaged === undefined
         ? onStore(options, copy)
         : Effect.provide(copy, Store.layer(salvaged, { reportMillis: 0 }))
     }).pipe(
       Effect.scoped,
-      Effect.tap((summary) => printSummary(json, to, summary)),
-      Effect.flatMap(({ records }) =>
-        records > 0 ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
+      Effect.tap((summaries) => printSummaries(json, to, summaries)),
+      Effect.flatMap((summaries) =>
+        summaries.some(({ records }) => records > 0) ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
       ),
       (self) => showFileError(self, () => "No backup was made"),
       Effect.catchIf(
@@ -150,30 +160,38 @@ export const restore = Command.make(
   "restore",
   {
     ...target,
-    from: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
+    from: Argument.Path("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
+    module,
     replace: toggle("replace", "Deletes everything that the store has. Otherwise it must be empty"),
     isCheck: toggle("check", "Only checks that the backup is complete and unchanged. Needs no store")
   },
-  ({ from, isCheck, json, replace, ...options }) => {
+  ({ from, isCheck, json, module, replace, ...options }) => {
     let hasBegun = false
     const state = () =>
       hasBegun ? "The restore is not complete, and no process can use the store. Run it again" : "Nothing was changed"
     return Effect.gen(function* () {
-      const show = yield* showProgress(Number((yield* (yield* FileSystem.FileSystem).stat(from)).size))
-      if (isCheck) return yield* Backup.verify(Backup.fromFile(from), { onProgress: show })
-      return yield* onTarget(options, replace, (isInPlace) =>
-        Backup.restore(Backup.fromFile(from), {
-          replace,
-          onProgress: (done) => {
-            hasBegun = isInPlace && done.phase !== "verify"
-            return show(done)
-          }
-        })
-      )
+      const { size, type } = yield* (yield* FileSystem.FileSystem).stat(from)
+      const isDirectory = type === "Directory"
+      if (isDirectory !== Option.isSome(module))
+        return yield* refuse("The backup of all partitions is a directory, and needs --module. That of one store is a file. Nothing was changed.")
+      const show = yield* showProgress(isDirectory ? undefined : Number(size))
+      const optionsOf = (isInPlace: boolean) => ({
+        replace,
+        onProgress: (done: Backup.Progress) => {
+          hasBegun = isInPlace && done.phase !== "verify"
+          return show(done)
+        }
+      })
+      if (Option.isSome(module))
+        return yield* onPartitions(module.value, { ...options, create: true }, (all) =>
+          isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true))
+        )
+      if (isCheck) return [yield* Backup.verify(Backup.fromFile(from), { onProgress: show })]
+      return [yield* onTarget(options, replace, (isInPlace) => Backup.restore(Backup.fromFile(from), optionsOf(isInPlace)))]
     }).pipe(
       Effect.scoped,
       Effect.onInterrupt(() => (hasBegun ? Console.error(`${state()}.`) : Effect.void)),
-      Effect.flatMap((summary) => printSummary(json, from, summary)),
+      Effect.flatMap((summaries) => printSummaries(json, from, summaries)),
       (self) => showFileError(self, state),
       Effect.catchIf(
         (error) => hasCode(error, "NotEmpty"),

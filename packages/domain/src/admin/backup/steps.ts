@@ -1,0 +1,103 @@
+/** The steps of a backup and of a restore. `Backup.ts` takes them in one store, and `partitions/WholeSet.ts` in many. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import { corrupt, unavailable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
+import { Fences } from "../../sessions/LockFences.ts"
+import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { refuseIfMoved } from "../move/refuseIfMoved.ts"
+import type { Progress, Summary } from "./Backup.ts"
+import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
+import { checkLimits, isBackedUp, Restorer } from "./Restorer.ts"
+
+type OnProgress = (progress: Progress) => Effect.Effect<void>
+
+const recordsOf = (frame: Frame) => (frame._tag === "Records" ? frame.records : [])
+
+const withoutTransient = (frame: Frame): Frame =>
+  frame._tag === "End" ? frame : { ...frame, records: frame.records.filter(({ key }) => isBackedUp(key)) }
+
+/** Turns the copy of a store into the bytes of a backup. */
+export const encodeFrames = (
+  frames: Stream.Stream<Frame, StoreError>,
+  onProgress: OnProgress = () => Effect.void
+): Stream.Stream<Uint8Array, StoreError> => {
+  let bytes = 0
+  return Stream.tap(encode(Stream.map(frames, withoutTransient)), ({ length }) =>
+    onProgress({ phase: "backup", bytes: (bytes += length) })
+  )
+}
+
+/** Reads a backup to its end. `use` gets each frame whose checksum is right. */
+export const readFrames = Effect.fnUntraced(function* <E, R, R2>(
+  backup: Stream.Stream<Uint8Array, E, R>,
+  use: (frame: CheckedFrame) => Effect.Effect<void, StoreError, R2>
+) {
+  let records = 0
+  let summary: Summary | undefined
+  yield* Stream.runForEach(decode(backup), (frame) => {
+    if (frame._tag === "Records") records += frame.records.length
+    else {
+      const { checksum, endBytes: bytes, identity, partition, takenMillis, version } = frame
+      summary = { identity, version, takenMillis, records, bytes, checksum, ...(partition && { partition }) }
+    }
+    return use(frame)
+  })
+  // `decode` fails without the last frame.
+  return summary!
+})
+
+/**
+ * Checks a backup and its store, and changes nothing. Returns the steps of the restore, to be run in order. From `close`
+ * until `open`, no process can use the store.
+ */
+export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
+  backup: Stream.Stream<Uint8Array, E, R>,
+  key: StoreKey<Id>,
+  replace: boolean,
+  onProgress: OnProgress = () => Effect.void
+) {
+  const store = yield* storeIn(key)
+  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> => Effect.provideService(step, key, store)
+  const steps = new Restorer(key, store.engine)
+  yield* refuseIfMoved(key)
+  yield* inStore(steps.check(replace))
+  const summary = yield* readFrames(backup, (frame) =>
+    Effect.andThen(
+      checkLimits(recordsOf(frame), store.engine.limits),
+      onProgress({ phase: "verify", bytes: frame.endBytes })
+    )
+  )
+  const fill = Effect.gen(function* () {
+    yield* onProgress({ phase: "clear", bytes: 0 })
+    yield* steps.clear
+    const written = yield* readFrames(backup, (frame) =>
+      Effect.andThen(steps.write(recordsOf(frame)), onProgress({ phase: "write", bytes: frame.endBytes }))
+    )
+    if (written.checksum !== summary.checksum) return yield* backupHasChanged()
+    yield* steps.cleanUp
+  })
+  return { summary, close: inStore(steps.begin(summary, replace)), fill: inStore(fill), open: inStore(steps.finish) }
+})
+
+/** Runs a whole restore. That ends all sessions, so its transactions must not check the locks that the caller may hold. */
+export const asRestore = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.provideService(Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)), Fences, [])
+
+/** Runs steps whose failure leaves a store closed. */
+export const whileClosed = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> =>
+  Effect.mapError(self, (error) => (StoreError.is(error) ? unfinished(error) : error))
+
+const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
+
+/**
+ * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
+ * replaced.
+ */
+const unfinished = (cause: StoreError): StoreError => {
+  const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
+  const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`
+  return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })
+}

@@ -1,0 +1,205 @@
+/**
+ * Backs up and restores all partitions of a set, and opens them for the command line. This works without the Layer of
+ * `Partitions.ts`, which would refuse a store that is half restored, mark empty ones, and start the application's
+ * workers.
+ */
+import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import * as Layer from "effect/Layer"
+import type { PlatformError } from "effect/PlatformError"
+import type * as Scope from "effect/Scope"
+import type * as Stream from "effect/Stream"
+import * as Backup from "../admin/backup/Backup.ts"
+import { fellBehind } from "../admin/backup/copyStore.ts"
+import { asRestore, encodeFrames, prepareRestore, whileClosed } from "../admin/backup/steps.ts"
+import { writeAtomically } from "../admin/backup/writeAtomically.ts"
+import { invalidInput } from "../backend/errors.ts"
+import { millisOf } from "../backend/input/durations.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import { Store } from "../store/Store.ts"
+import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import { backUp } from "./backUp.ts"
+import * as Markers from "./marker.ts"
+
+/** Options of `backup`. */
+export interface BackupOptions {
+  /** Runs after each megabyte, or more often. `bytes` is the sum over all partitions. */
+  readonly onProgress?: ((progress: Backup.Progress) => Effect.Effect<void>) | undefined
+  /**
+   * The longest time for which sent jobs can't arrive, also if the backup is killed. The backup fails if its copies take
+   * longer to end. Default: 10 seconds.
+   */
+  readonly maxPause?: Duration.Input | undefined
+}
+
+/** Options of `restore`. */
+export interface RestoreOptions extends Pick<BackupOptions, "onProgress"> {
+  /** Deletes everything that the stores have. Without it, all must be empty. */
+  readonly replace?: boolean | undefined
+}
+
+type Summaries = ReadonlyArray<Backup.Summary>
+
+type WithFiles<E, R> = Effect.Effect<Summaries, E | StoreError | PlatformError, R | FileSystem.FileSystem>
+
+/** The partitions that a restore works on at the same time. Each needs a few megabytes. */
+const several = { concurrency: 16 }
+
+const fileOf = (directory: string, index: number): string => `${directory}/${index}.backup`
+
+/** Returns the `onProgress` of each partition, which passes the sum over all partitions on. */
+const summing = ({ onProgress }: BackupOptions) => {
+  const done = { backup: [], verify: [], clear: [], write: [] } as Record<Backup.Progress["phase"], Array<number>>
+  return (index: number) =>
+    ({ bytes, phase }: Backup.Progress) => {
+      done[phase][index] = bytes
+      return onProgress?.({ phase, bytes: done[phase].reduce((sum, each) => sum + each, 0) }) ?? Effect.void
+    }
+}
+
+/** Fails unless these are the backups of all partitions, in their order, from one call of `backup`. */
+const checkTogether = (summaries: Summaries): Effect.Effect<void, StoreError> => {
+  const problemOf = ({ partition }: Backup.Summary, index: number) => {
+    if (partition === undefined) return "is the backup of a single store, which does not fit the other partitions"
+    if (partition.count !== summaries.length) return `is one of ${partition.count}, but there are ${summaries.length}`
+    if (partition.index !== index) return `is that of partition ${partition.index}`
+    return partition.backup === summaries[0]!.partition?.backup ? undefined : "is from another backup than the first"
+  }
+  return Effect.forEach(summaries, (summary, index) => {
+    const problem = problemOf(summary, index)
+    const advice = "Nothing was changed. Use all files of one backup of the partitions, with their names"
+    return problem === undefined ? Effect.void : invalidInput(`The file for partition ${index} ${problem}. ${advice}`)
+  }, { discard: true })
+}
+
+export interface Options<E, R> {
+  readonly name: string
+  readonly count: number
+  readonly layerOf: (index: number) => Layer.Layer<Store, E, R>
+  /** Returns the store of a partition, if the caller has the Layer of the partitions, and that has opened the store. */
+  readonly running: (index: number) => Effect.Effect<StoreShape | undefined>
+}
+
+export class WholeSet<E, R> {
+  readonly name: string
+  readonly count: number
+  readonly indexes: ReadonlyArray<number>
+  private readonly options: Options<E, R>
+
+  constructor(options: Options<E, R>) {
+    this.name = options.name
+    this.count = options.count
+    this.options = options
+    this.indexes = Array.from({ length: options.count }, (_, index) => index)
+  }
+
+  /** Opens the store of a partition, whatever it contains. */
+  private openUnchecked(index: number): Effect.Effect<StoreShape, E, R | Scope.Scope> {
+    const built = Effect.map(Layer.build(this.options.layerOf(index)), Context.get(Store))
+    return Effect.flatMap(this.options.running(index), (store) => (store === undefined ? built : Effect.succeed(store)))
+  }
+
+  private checkMarker(store: StoreShape, index: number, set?: string) {
+    return Markers.verify({ store, index, count: this.count, label: `partition ${index} of "${this.name}"` }, set)
+  }
+
+  /** Opens one partition. Fails with `InvalidInput` if its store has another index or count. */
+  open(index: number): Effect.Effect<StoreShape, E | StoreError, R | Scope.Scope> {
+    return Effect.tap(this.openUnchecked(index), (store) => this.checkMarker(store, index))
+  }
+
+  /** Opens all partitions. Also fails if their stores belong to different sets. */
+  private openAll(): Effect.Effect<ReadonlyArray<StoreShape>, E | StoreError, R | Scope.Scope> {
+    return Effect.gen({ self: this }, function* () {
+      const stores = yield* Effect.forEach(this.indexes, (index) => this.openUnchecked(index), several)
+      const { set } = yield* this.checkMarker(stores[0]!, 0)
+      yield* Effect.forEach(stores, (store, index) => this.checkMarker(store, index, set), several)
+      return stores
+    })
+  }
+
+  /** Calls `save` with the bytes of each partition's backup, for all at the same time. */
+  backupTo<A, X, R2>(
+    save: (bytes: Stream.Stream<Uint8Array, StoreError>, index: number) => Effect.Effect<A, X, R2>,
+    options: BackupOptions = {}
+  ): Effect.Effect<ReadonlyArray<A>, E | X | StoreError, Exclude<R | R2, Scope.Scope>> {
+    return Effect.gen({ self: this }, function* () {
+      yield* onlyOutside("A backup")
+      const maxPauseMillis = yield* maxPauseOf(options)
+      const progressOf = summing(options)
+      return yield* backUp(yield* this.openAll(), maxPauseMillis, (frames, index) =>
+        save(encodeFrames(frames, progressOf(index)), index)
+      )
+    }).pipe(Effect.scoped)
+  }
+
+  backup(directory: string, options: BackupOptions = {}): WithFiles<E, R> {
+    const progressOf = summing(options)
+    const save = Effect.fnUntraced(function* (bytes: Stream.Stream<Uint8Array, StoreError>, index: number) {
+      yield* (yield* FileSystem.FileSystem).makeDirectory(directory, { recursive: true, mode: 0o700 })
+      const verify = (written: string) => Backup.verify(Backup.fromFile(written), { onProgress: progressOf(index) })
+      return yield* writeAtomically(fileOf(directory, index), bytes, verify)
+    })
+    // The backup could not keep up with the writers. That may have been a burst, which is over by now.
+    return Effect.retry(this.backupTo(save, options), { while: (error) => error === fellBehind, times: 2 })
+  }
+
+  /** Restores all partitions. `load` returns the bytes of one partition's backup. */
+  restoreFrom<X, R2>(
+    load: (index: number) => Stream.Stream<Uint8Array, X, R2>,
+    options: RestoreOptions = {}
+  ): Effect.Effect<Summaries, E | X | StoreError, R | R2> {
+    return Effect.gen({ self: this }, function* () {
+      const progressOf = summing(options)
+      const prepare = (index: number) =>
+        Effect.provideServiceEffect(
+          prepareRestore(load(index), Store, options.replace ?? false, progressOf(index)),
+          Store,
+          this.openUnchecked(index)
+        )
+      const restores = yield* Effect.forEach(this.indexes, prepare, several)
+      const summaries = restores.map(({ summary }) => summary)
+      yield* checkTogether(summaries)
+      // No relay may go between a restored partition and one that is not restored yet. So each step ends in all
+      // partitions before the next begins.
+      for (const step of ["close", "fill", "open"] as const)
+        yield* whileClosed(Effect.forEach(restores, (restore) => restore[step], several))
+      return summaries
+    }).pipe(Effect.scoped, asRestore)
+  }
+
+  restore(directory: string, options?: RestoreOptions): WithFiles<E, R> {
+    const load = (index: number) => Backup.fromFile(fileOf(directory, index))
+    return Effect.andThen(this.checkFiles(directory), this.restoreFrom(load, options))
+  }
+
+  /** Checks what `restore` would check of the files. Needs no store. */
+  verify(directory: string, options: RestoreOptions = {}): WithFiles<never, never> {
+    const progressOf = summing(options)
+    const verify = (index: number) =>
+      Backup.verify(Backup.fromFile(fileOf(directory, index)), { onProgress: progressOf(index) })
+    const verified = Effect.andThen(this.checkFiles(directory), Effect.forEach(this.indexes, verify, several))
+    return Effect.tap(verified, checkTogether)
+  }
+
+  private checkFiles(directory: string): Effect.Effect<void, StoreError | PlatformError, FileSystem.FileSystem> {
+    return Effect.gen({ self: this }, function* () {
+      const names = yield* (yield* FileSystem.FileSystem).readDirectory(directory)
+      const files = names.filter((name) => /^\d+\.backup$/.test(name)).length
+      if (files === this.count) return
+      return yield* invalidInput(
+        `${directory} has the backups of ${files} partitions, but "${this.name}" has ${this.count}. Nothing was changed. Use a backup that is complete, and the count that it was made with`
+      )
+    })
+  }
+}
+
+const maxPauseOf = ({ maxPause = "10 seconds" }: BackupOptions): Effect.Effect<number, StoreError> =>
+  Effect.filterOrFail(
+    Effect.try({ try: () => millisOf("maxPause", maxPause), catch: (error) => error as StoreError }),
+    (millis) => millis > 0 && Number.isFinite(millis),
+    () => invalidInput("maxPause must be finite, and longer than 0 ms. No backup was made")
+  )

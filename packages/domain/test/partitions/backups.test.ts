@@ -1,0 +1,194 @@
+/** The backup and the restore of all partitions, each in one chosen order of events. In simulated time. */
+import { assert, describe, it } from "vitest"
+import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import { Backend, Backup, DJobs, Partitions, Store } from "../../src/index.ts"
+import { pauses } from "../../src/partitions/ArrivalPause.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
+import { keysOf, Servers, simulate } from "./support.ts"
+
+const jobs = DJobs.make("jobs", { value: Schema.Int })
+const target = keysOf(2)[1]!
+
+type Files = ReadonlyArray<ReadonlyArray<Uint8Array>>
+
+const setUp = () => {
+  const servers = new Servers()
+  const Shards = servers.partitions(2)
+  const set = Shards["~wholeSet"]
+  const inShards = Effect.provide(Layer.fresh(Shards.layer))
+  return {
+    servers,
+    Shards,
+    set,
+    backup: set.backupTo(Stream.runCollect),
+    restore: (files: Files, replace = true) => set.restoreFrom((index) => Stream.fromIterable(files[index]!), { replace }),
+    send: (value: number) => Effect.provide(Shards.send(jobs, target, value), Shards.at(0)),
+    /** Runs a worker for a while, and returns the values of its jobs. */
+    work: Effect.suspend(() => {
+      const ran: Array<number> = []
+      const worker = Shards.worker(jobs, (n) => Effect.sync(() => void ran.push(n)))
+      return inShards(Effect.as(Effect.timeoutOption(worker, "30 seconds"), ran))
+    })
+  }
+}
+
+/** A process that gets the response to a read only after `goOn`, if `stalls` says so. */
+const stalling = (servers: Servers, stalls: (index: number, keys: string) => boolean) => {
+  const [hasStalled, goOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+  const backend = (index: number) => {
+    const slow = Effect.map(Backend, (store): Backend["Service"] => ({
+      ...store,
+      read: (request) =>
+        Effect.tap(store.read(request), () =>
+          stalls(index, [...request.keys, ...request.ranges.map(({ start }) => start)].join())
+            ? Effect.andThen(hasStalled.open, goOn.await)
+            : Effect.void
+        )
+    }))
+    return Layer.provide(Layer.effect(Backend, slow), servers.layer(String(index)))
+  }
+  class Slow extends Partitions.Service<Slow>()("Slow", { count: 2, backend }) {}
+  return { Slow, hasStalled, goOn }
+}
+
+describe("a pause of arrivals", () => {
+  /** Starts a backup that stalls when it has paused arrivals, and sends a job. */
+  const sendDuringPause = Effect.fnUntraced(function* ({ send, servers, Shards }: ReturnType<typeof setUp>) {
+    const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("inbox"))
+    const backup = yield* Effect.forkChild(Slow["~wholeSet"].backupTo(Stream.runCollect))
+    yield* hasStalled.await
+    yield* send(1)
+    yield* Effect.sleep("5 seconds")
+    const waiting = Effect.map(Effect.provide(jobs.counts, Shards.at(1)), ({ waiting }) => waiting)
+    assert.strictEqual(yield* waiting, 0)
+    return { backup, goOn, waiting }
+  })
+
+  it.each(["ends", "is interrupted"])("holds up only arrivals, and only until the backup %s", (how) => {
+    const world = setUp()
+    const test = Effect.gen(function* () {
+      const { backup, goOn, waiting } = yield* sendDuringPause(world)
+      yield* Effect.provide(jobs.add(2), world.Shards.at(1))
+      yield* how === "ends" ? Effect.andThen(goOn.open, Fiber.join(backup)) : Fiber.interrupt(backup)
+      yield* Effect.sleep(100)
+      assert.strictEqual(yield* waiting, 2)
+    })
+    return simulate(Effect.provide(test, world.Shards.layer))
+  })
+
+  it("lapses, and its backup then fails", () => {
+    const world = setUp()
+    const test = Effect.gen(function* () {
+      const { backup, goOn, waiting } = yield* sendDuringPause(world)
+      yield* Effect.sleep("6 seconds")
+      assert.strictEqual(yield* waiting, 1)
+      yield* goOn.open
+      assert.include((yield* Effect.flip(Fiber.join(backup))).message, "maxPause is 10000 ms")
+    })
+    return simulate(Effect.provide(test, world.Shards.layer))
+  })
+
+  it("fails its backup if a process whose clock is ahead has ended it", () => {
+    const world = setUp()
+    const test = Effect.gen(function* () {
+      const { backup, goOn } = yield* sendDuringPause(world)
+      const endEarly = Operation.make(Store, "relay", (tx) => tx.range(pauses).forEach(({ key }) => tx.delete(key)))
+      yield* Effect.provide(endEarly, world.Shards.at(1))
+      yield* goOn.open
+      assert.include((yield* Effect.flip(Fiber.join(backup))).message, "No backup was made")
+    })
+    return simulate(Effect.provide(test, world.Shards.layer))
+  })
+
+  it("does not disturb that of another backup", () => {
+    const { backup, Shards } = setUp()
+    return simulate(Effect.provide(Effect.all([backup, backup], { concurrency: 2 }), Shards.layer))
+  })
+})
+
+describe("a relay that stalls during a restore", () => {
+  it("does not add a job whose transaction is gone", () =>
+    simulate(
+      Effect.gen(function* () {
+        const { backup, restore, servers, work } = setUp()
+        const { goOn, hasStalled, Slow } = stalling(servers, (index, keys) => index === 0 && keys.includes("outbox"))
+        const process = yield* Layer.build(Slow.layer)
+        const files = yield* backup
+        yield* Effect.provideContext(Effect.provide(Slow.send(jobs, target, 1), Slow.at(0)), process)
+        yield* hasStalled.await
+        yield* restore(files)
+        yield* goOn.open
+        assert.deepStrictEqual(yield* work, [])
+      })
+    ))
+
+  it("does not remove a job whose arrival is gone", () =>
+    simulate(
+      Effect.gen(function* () {
+        const { backup, restore, servers, work } = setUp()
+        let reads = 0
+        // The relay reads the receipt before the arrival, in its transaction, and after it.
+        const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("receipt") && ++reads === 3)
+        const process = yield* Layer.build(Slow.layer)
+        const sender = servers.partitions(2)
+        const send = Effect.suspend(() => {
+          servers.down.add("1")
+          return Effect.provide(sender.send(jobs, target, 1), sender.at(0))
+        })
+        yield* Effect.provide(send, sender.layer)
+        servers.down.clear()
+        const files = yield* backup
+        yield* Effect.provideContext(Effect.provide(Slow.send(jobs, target, 2), Slow.at(0)), process)
+        yield* hasStalled.await
+        yield* restore(files)
+        yield* goOn.open
+        yield* Effect.sleep("10 seconds")
+        assert.deepStrictEqual(yield* work, [1])
+      })
+    ))
+})
+
+describe("a restore", () => {
+  it("refuses files that do not belong together, and stores that are not empty, before it changes any", () => {
+    const { backup, restore, send, Shards, work } = setUp()
+    const test = Effect.gen(function* () {
+      const [first, second] = [yield* backup, yield* backup]
+      const singles = yield* Shards.all(Stream.runCollect(Backup.stream()))
+      yield* send(1)
+      const refusal = (files: Files, replace = true) => Effect.map(Effect.flip(restore(files, replace)), ({ message }) => message)
+      assert.include(yield* refusal([first[0]!, second[1]!]), "partition 1 is from another backup")
+      assert.include(yield* refusal([first[1]!, first[0]!]), "is that of partition 1")
+      assert.include(yield* refusal(singles), "backup of a single store")
+      assert.include(yield* refusal([first[0]!, first[1]!.slice(0, -1)]), "not complete")
+      assert.include(yield* refusal(first, false), "not empty")
+      assert.deepStrictEqual(yield* work, [1])
+    })
+    return simulate(Effect.provide(test, Shards.layer))
+  })
+
+  it("fills empty stores, opens none before all are filled, and goes on after a kill", () =>
+    simulate(
+      Effect.gen(function* () {
+        const [old, fresh] = [setUp(), setUp()]
+        const files = yield* Effect.provide(Effect.andThen(old.send(1), old.backup), old.Shards.layer)
+        let reads = 0
+        const load = (index: number) =>
+          Stream.suspend(() => (index === 1 && ++reads === 2 ? Stream.never : Stream.fromIterable(files[index]!)))
+        yield* Effect.timeoutOption(fresh.set.restoreFrom(load), "1 minute")
+        const refused = yield* Effect.flip(Effect.provide(jobs.counts, Store.layer(fresh.servers.layer("0"))))
+        assert.include(refused.message, "being restored")
+        yield* fresh.restore(files, false)
+        assert.deepStrictEqual(yield* fresh.work, [1])
+      })
+    ))
+})
+
+it("a backup refuses stores that are no partitions, and leaves them empty", () => {
+  const { backup, servers } = setUp()
+  return simulate(
+    Effect.gen(function* () {
+      assert.include((yield* Effect.flip(backup)).message, "is no partition")
+      assert.strictEqual(servers.commits, 0)
+    })
+  )
+})

@@ -1,0 +1,84 @@
+/** A job in an outbox belongs to its queue. In simulated time. */
+import { assert, it } from "vitest"
+import { Effect, Schema, Stream } from "effect"
+import { Archive, DJobs, Migrations, Store } from "../../src/index.ts"
+import * as InspectJobs from "../../src/admin/inspect/jobs.ts"
+import { keysOf, Servers, simulate } from "./support.ts"
+
+const target = keysOf(2)[1]!
+
+const setUp = () => {
+  const servers = new Servers()
+  const Shards = servers.partitions(2)
+  const inSource = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(self, Store.layer(servers.layer("0")))
+  /** A process sends jobs, and ends before they can arrive. */
+  const leave = <A>(jobs: DJobs.DJobs<A>, values: ReadonlyArray<A>) =>
+    Effect.gen(function* () {
+      servers.down.add("1")
+      yield* Effect.provide(Effect.forEach(values, (value) => Shards.send(jobs, target, value)), Shards.at(0))
+    }).pipe(Effect.provide(Shards.layer), Effect.ensuring(Effect.sync(() => servers.down.clear())))
+  const work = <A>(jobs: DJobs.DJobs<A>) => {
+    const ran: Array<A> = []
+    const worker = Shards.worker(jobs, (value) => Effect.sync(() => void ran.push(value)))
+    return Effect.provide(Effect.as(Effect.timeoutOption(worker, "12 seconds"), ran), Shards.layer)
+  }
+  return { inSource, leave, work, outbox: Effect.map(inSource(InspectJobs.sample("jobs")), ({ sent }) => sent) }
+}
+
+const before = DJobs.make("jobs", { value: Schema.String })
+const after = DJobs.make("jobs", { value: Schema.Int })
+const toNumber = Migrations.migration(Schema.String, Number)
+const migrating = DJobs.make("jobs", { value: Schema.Int, migrations: [toNumber] })
+
+it("migrate rewrites a job in an outbox, so that the next release needs no migration", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { inSource, leave, work } = setUp()
+      yield* leave(before, ["7"])
+      assert.strictEqual((yield* Effect.flip(inSource(Migrations.migrate(after)))).reason._tag, "SchemaMismatch")
+      assert.strictEqual((yield* inSource(Migrations.migrate(migrating))).rewritten, 1)
+      assert.deepStrictEqual(yield* work(after), [7])
+    })
+  ))
+
+it("a job that can't be read fails check and migrate, holds up no other, and can be removed", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { inSource, leave, outbox, work } = setUp()
+      yield* leave(before, ["1", "seven", "2"])
+      const errors = (yield* inSource(Migrations.check([migrating]))).filter(({ severity }) => severity === "error")
+      assert.deepStrictEqual(yield* work(migrating), [1, 2])
+      const [{ id }] = (yield* outbox) as [{ id: string }]
+      assert.include(errors[0]!.message, id)
+      assert.include((yield* Effect.flip(inSource(Migrations.migrate(migrating)))).message, id)
+      assert.isTrue(yield* inSource(migrating.remove(id)))
+      assert.deepStrictEqual(yield* outbox, [])
+      yield* inSource(Migrations.migrate(migrating))
+    })
+  ))
+
+it("more than a batch of a newer release's jobs wait for that release, and the jobs behind them arrive", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { leave, work } = setUp()
+      const old = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int }) })
+      const newer = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) }) })
+      yield* leave(newer, Array.from({ length: 270 }, (_, n) => ({ n, note: "new" })))
+      yield* leave(old, [{ n: -1 }])
+      assert.deepStrictEqual(yield* work(old), [{ n: -1 }])
+      assert.strictEqual((yield* work(newer)).filter(({ note }) => note === "new").length, 270)
+    })
+  ))
+
+it("an export has the jobs of an outbox, and a drop removes them", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { inSource, leave, outbox, work } = setUp()
+      yield* leave(after, [7])
+      const lines = yield* inSource(Stream.runCollect(Archive.EXPORT))
+      yield* inSource(Migrations.drop(after))
+      assert.deepStrictEqual(yield* outbox, [])
+      yield* inSource(Archive.IMPORT)
+      assert.deepStrictEqual(yield* work(after), [7])
+    })
+  ))

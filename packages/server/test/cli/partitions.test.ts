@@ -1,0 +1,77 @@
+/** `weft backup`, `restore` and `problems` with `--module`, on partitions in files. */
+import { copyFileSync, rmSync, writeFileSync } from "node:fs"
+import * as path from "node:path"
+import { Clock, Effect, Schema } from "effect"
+import { expect, it } from "vitest"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { DJobs, DRef, Partitions, Store } from "@weft/domain"
+import { Description } from "@weft/domain/internal"
+import { OutboxCells, sentId } from "../../../domain/src/jobs/stored/OutboxCells.ts"
+import { runWeft } from "../support/runWeft.ts"
+import { run } from "../support/served.ts"
+import { directory } from "../support/serveProcess.ts"
+
+const note = DRef.make("note", { value: Schema.String, initial: "" })
+const credits = DJobs.make("credits", { value: Schema.Int })
+
+const setUp = Effect.gen(function* () {
+  const folder = yield* directory
+  const at = (name: string) => path.join(folder, name)
+  const backend = (index: number) => FileBackend.layer({ path: at(`${index}.weft`) })
+  class Bank extends Partitions.Service<Bank>()("Bank", { count: 2, backend }) {}
+  // A module in a temporary folder can't import Weft, so it gets the class from this test.
+  class Exported extends Partitions.Service<Exported>()("Bank", {
+    count: 2,
+    backend,
+    layer: () => {
+      throw new Error("The command has built the application's Layer")
+    }
+  }) {}
+  Object.assign(globalThis, { [folder]: Exported })
+  writeFileSync(at("bank.mjs"), `export const Bank = globalThis[${JSON.stringify(folder)}]`)
+  const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("bank.mjs")))
+  return { at, backend, Bank, weft }
+})
+
+it("backs up and restores all partitions, and refuses files of different backups", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, Bank, weft } = yield* setUp
+      expect((yield* weft("backup", at("none"))).exitCode).toBe(1)
+      yield* Effect.provide(Bank.all(note.set("monday")), Bank.layer)
+      expect((yield* weft("backup", at("monday"), "--json")).printed).toMatch(/"partition":0.*\n.*"partition":1/)
+      yield* Effect.provide(Bank.all(note.set("tuesday")), Bank.layer)
+      yield* weft("backup", at("tuesday"))
+      expect((yield* weft("backup", at("tuesday"))).errors).toContain("exists already")
+      expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
+      expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain("can't go with --store")
+      expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
+      expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "monday"])
+      expect((yield* weft("restore", at("tuesday"), "--check")).exitCode).toBe(0)
+      copyFileSync(at("monday/1.backup"), at("tuesday/1.backup"))
+      expect((yield* weft("restore", at("tuesday"), "--check")).errors).toContain("from another backup")
+      rmSync(at("tuesday/1.backup"))
+      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("backups of 1 partitions")
+    })
+  ))
+
+it("names a job that is late in an outbox, and a partition that can't be opened", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, backend, Bank, weft } = yield* setUp
+      yield* Effect.provide(Bank.all(credits.pause), Bank.layer)
+      const id = sentId(1, (yield* Clock.currentTimeMillis) - 3_600_000, "x")
+      const leave = Description.of(credits)!.base.operation("send", (tx) => {
+        const { base } = Description.of(credits)!
+        tx.set(new OutboxCells("credits").keyOf(id), base.values.encode(tx, 1, base.items))
+      })
+      yield* Effect.provide(leave as Effect.Effect<void, unknown, Store>, Store.layer(backend(0)))
+      rmSync(at("1.weft"))
+      const { exitCode, printed } = yield* weft("problems")
+      expect(printed).toMatch(new RegExp(`error +partition 0: credits: job "${id}" has waited for .* to partition 1`))
+      expect(printed).toMatch(/error +partition 1: /)
+      expect(exitCode).toBe(3)
+      yield* Effect.promise(() => runWeft({ WEFT_STORE: `file:${at("0.weft")}` })("job", "remove", "credits", id))
+      expect((yield* weft("problems")).printed).not.toContain(id)
+    })
+  ))
