@@ -75,10 +75,10 @@ it("an export has the jobs of an outbox, and a drop removes them", () =>
     Effect.gen(function* () {
       const { inSource, leave, outbox, work } = setUp()
       yield* leave(after, [7])
-      const lines = yield* inSource(Stream.runCollect(Archive.EXPORT))
+      const lines = yield* inSource(Stream.runCollect(Archive.export([after])))
       yield* inSource(Migrations.drop(after))
       assert.deepStrictEqual(yield* outbox, [])
-      yield* inSource(Archive.IMPORT)
+      yield* inSource(Stream.runDrain(Archive.import([after], Stream.fromIterable(lines))))
       assert.deepStrictEqual(yield* work(after), [7])
     })
   ))
