@@ -52,7 +52,9 @@ export const make = Effect.fnUntraced(function* (backend: Backend["Service"], ba
     const version = yield* writer.commit({
       base: written?.version ?? (yield* backend.read({ keys: [], ranges: [] })).version,
       reads: [{ key, version: written?.version ?? 0 }],
-      writes: [expiryMillis === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value: fromCounter(expiryMillis) }]
+      writes: [
+        expiryMillis === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value: fromCounter(expiryMillis) }
+      ]
     })
     if (version === undefined) return yield* lapsed(maxMillis)
     written = expiryMillis === undefined ? undefined : { version, expiryMillis }

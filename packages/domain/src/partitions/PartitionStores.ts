@@ -115,7 +115,15 @@ export const make = Effect.fnUntraced(function* <E, R>(
   )
   const hasAnswered = (index: number) => slots[index]!.verifiedIn !== undefined
   const unchecked = (index: number) => slots[index]!.partition?.store
-  const all: PartitionStores<E> = { count, at, fork, outages, hasAnswered, unchecked, indexOf: (store) => indexes.get(store) }
+  const all: PartitionStores<E> = {
+    count,
+    at,
+    fork,
+    outages,
+    hasAnswered,
+    unchecked,
+    indexOf: (store) => indexes.get(store)
+  }
   return all
 })
 

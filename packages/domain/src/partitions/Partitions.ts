@@ -271,7 +271,8 @@ export const Service =
       name: id,
       count,
       layerOf: (index) => Store.layer(backend(index), { ...options.store, reportMillis: 0 }),
-      running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+      running: (index) =>
+        Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
     })
     const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,

@@ -68,11 +68,15 @@ const checkTogether = (summaries: Summaries): Effect.Effect<void, StoreError> =>
     if (partition.index !== index) return `is that of partition ${partition.index}`
     return partition.backup === summaries[0]!.partition?.backup ? undefined : "is from another backup than the first"
   }
-  return Effect.forEach(summaries, (summary, index) => {
-    const problem = problemOf(summary, index)
-    const advice = "Nothing was changed. Use all files of one backup of the partitions, with their names"
-    return problem === undefined ? Effect.void : invalidInput(`The file for partition ${index} ${problem}. ${advice}`)
-  }, { discard: true })
+  return Effect.forEach(
+    summaries,
+    (summary, index) => {
+      const problem = problemOf(summary, index)
+      const advice = "Nothing was changed. Use all files of one backup of the partitions, with their names"
+      return problem === undefined ? Effect.void : invalidInput(`The file for partition ${index} ${problem}. ${advice}`)
+    },
+    { discard: true }
+  )
 }
 
 export interface Options<E, R> {

@@ -36,10 +36,16 @@ export const backUp = Effect.fnUntraced(function* <A, E, R>(
   const all = { copied: barrier(count), paused: barrier(count), ended: barrier(count), resumed: barrier(count) }
   const copy = Effect.fnUntraced(function* ({ engine: { backend } }: StoreShape, index: number) {
     const pause = yield* ArrivalPause.make(backend, backup, maxPauseMillis)
-    const beforeEnd = all.copied.pipe(Effect.andThen(pause.begin), Effect.andThen(all.paused), Effect.andThen(pause.confirm))
+    const beforeEnd = all.copied.pipe(
+      Effect.andThen(pause.begin),
+      Effect.andThen(all.paused),
+      Effect.andThen(pause.confirm)
+    )
     const afterEnd = all.ended.pipe(Effect.andThen(pause.end), Effect.andThen(all.resumed))
     const frames = Stream.mapEffect(copyStore(backend, beforeEnd), (frame): Effect.Effect<Frame, StoreError> =>
-      frame._tag === "End" ? Effect.as(afterEnd, { ...frame, partition: { backup, index, count } }) : Effect.succeed(frame)
+      frame._tag === "End"
+        ? Effect.as(afterEnd, { ...frame, partition: { backup, index, count } })
+        : Effect.succeed(frame)
     )
     return yield* save(frames, index)
   }, Effect.scoped)

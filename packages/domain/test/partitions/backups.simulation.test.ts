@@ -47,7 +47,12 @@ const play = Effect.gen(function* () {
     const [id, from, to] = [++lastId, yield* between(0, count - 1), yield* between(0, count - 1)]
     yield* Effect.provide(Tx.transact(Effect.andThen(note(sent, id), Bank.send(credits, keys[to]!, id))), Bank.at(from))
   })
-  const sending = Effect.forever(Effect.andThen(pause(80), Effect.suspend(() => (isSending ? Effect.ignore(transfer) : Effect.void))))
+  const sending = Effect.forever(
+    Effect.andThen(
+      pause(80),
+      Effect.suspend(() => (isSending ? Effect.ignore(transfer) : Effect.void))
+    )
+  )
   const worker = Bank.worker(credits, (id, run) => Tx.transact(Effect.andThen(note(arrived, id), run.complete())), {
     concurrency: 8,
     grace: 0
@@ -61,7 +66,9 @@ const play = Effect.gen(function* () {
   while (backups.length < 3) {
     yield* pause(400)
     const fate = yield* between(1, 4)
-    const exit = yield* Effect.exit(fate === 1 ? Effect.timeout(backup(500), yield* between(0, 250)) : backup(fate === 2 ? 30 : 5_000))
+    const exit = yield* Effect.exit(
+      fate === 1 ? Effect.timeout(backup(500), yield* between(0, 250)) : backup(fate === 2 ? 30 : 5_000)
+    )
     if (Exit.isSuccess(exit)) backups.push(exit.value)
     else situations.note(String(exit.cause).includes("maxPause") ? "a pause lapses" : "a backup is killed")
   }
@@ -90,8 +97,9 @@ const play = Effect.gen(function* () {
 const firstSeed = Number(process.env["WEFT_SEED"] ?? 1)
 const seeds = Array.from({ length: isFullScale ? 60 : 3 }, (_, i) => firstSeed + i)
 
-it.each(seeds)("after a restore, each send has taken effect once, or is gone with its transaction (WEFT_SEED=%i)", (seed) =>
-  simulate(Random.withSeed(play, seed))
+it.each(seeds)(
+  "after a restore, each send has taken effect once, or is gone with its transaction (WEFT_SEED=%i)",
+  (seed) => simulate(Random.withSeed(play, seed))
 )
 
 it("has met each situation", () => situations.assertAllReached())

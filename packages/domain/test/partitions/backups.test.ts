@@ -21,7 +21,8 @@ const setUp = () => {
     Shards,
     set,
     backup: set.backupTo(Stream.runCollect),
-    restore: (files: Files, replace = true) => set.restoreFrom((index) => Stream.fromIterable(files[index]!), { replace }),
+    restore: (files: Files, replace = true) =>
+      set.restoreFrom((index) => Stream.fromIterable(files[index]!), { replace }),
     send: (value: number) => Effect.provide(Shards.send(jobs, target, value), Shards.at(0)),
     /** Runs a worker for a while, and returns the values of its jobs. */
     work: Effect.suspend(() => {
@@ -155,7 +156,8 @@ describe("a restore", () => {
       const [first, second] = [yield* backup, yield* backup]
       const singles = yield* Shards.all(Stream.runCollect(Backup.stream()))
       yield* send(1)
-      const refusal = (files: Files, replace = true) => Effect.map(Effect.flip(restore(files, replace)), ({ message }) => message)
+      const refusal = (files: Files, replace = true) =>
+        Effect.map(Effect.flip(restore(files, replace)), ({ message }) => message)
       assert.include(yield* refusal([first[0]!, second[1]!]), "partition 1 is from another backup")
       assert.include(yield* refusal([first[1]!, first[0]!]), "is that of partition 1")
       assert.include(yield* refusal(singles), "backup of a single store")

@@ -15,7 +15,10 @@ const setUp = () => {
   const leave = <A>(jobs: DJobs.DJobs<A>, values: ReadonlyArray<A>) =>
     Effect.gen(function* () {
       servers.down.add("1")
-      yield* Effect.provide(Effect.forEach(values, (value) => Shards.send(jobs, target, value)), Shards.at(0))
+      yield* Effect.provide(
+        Effect.forEach(values, (value) => Shards.send(jobs, target, value)),
+        Shards.at(0)
+      )
     }).pipe(Effect.provide(Shards.layer), Effect.ensuring(Effect.sync(() => servers.down.clear())))
   const work = <A>(jobs: DJobs.DJobs<A>) => {
     const ran: Array<A> = []
@@ -48,7 +51,7 @@ it("a job that can't be read fails check and migrate, holds up no other, and can
       yield* leave(before, ["1", "seven", "2"])
       const errors = (yield* inSource(Migrations.check([migrating]))).filter(({ severity }) => severity === "error")
       assert.deepStrictEqual(yield* work(migrating), [1, 2])
-      const [{ id }] = (yield* outbox) as [{ id: string }]
+      const { id } = (yield* outbox)[0]!
       assert.include(errors[0]!.message, id)
       assert.include((yield* Effect.flip(inSource(Migrations.migrate(migrating)))).message, id)
       assert.isTrue(yield* inSource(migrating.remove(id)))
@@ -62,8 +65,13 @@ it("more than a batch of a newer release's jobs wait for that release, and the j
     Effect.gen(function* () {
       const { leave, work } = setUp()
       const old = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int }) })
-      const newer = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) }) })
-      yield* leave(newer, Array.from({ length: 270 }, (_, n) => ({ n, note: "new" })))
+      const newer = DJobs.make("jobs", {
+        value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) })
+      })
+      yield* leave(
+        newer,
+        Array.from({ length: 270 }, (_, n) => ({ n, note: "new" }))
+      )
       yield* leave(old, [{ n: -1 }])
       assert.deepStrictEqual(yield* work(old), [{ n: -1 }])
       assert.strictEqual((yield* work(newer)).filter(({ note }) => note === "new").length, 270)

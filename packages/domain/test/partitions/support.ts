@@ -75,8 +75,8 @@ export class Servers {
 const isDown = (name: string) => storeError(new Unavailable({ message: `The store ${name} is down.` }))
 
 /** Runs a test in simulated time, without logs. */
-export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>): Promise<unknown> =>
-  new Sim().run(Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None"))
+export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>): Promise<void> =>
+  new Sim().run(Effect.provideService(Effect.asVoid(Effect.scoped(test)), References.MinimumLogLevel, "None"))
 
 /** Returns a key of each partition. */
 export const keysOf = (count: number): ReadonlyArray<number> =>

@@ -1,12 +1,12 @@
 /** `weft backup`, `restore` and `problems` with `--module`, on partitions in files. */
 import { copyFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { Clock, Effect, Schema } from "effect"
+import { Effect, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DJobs, DRef, Partitions, Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
-import { OutboxCells, sentId } from "../../../domain/src/jobs/stored/OutboxCells.ts"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -29,7 +29,8 @@ const setUp = Effect.gen(function* () {
   }) {}
   Object.assign(globalThis, { [folder]: Exported })
   writeFileSync(at("bank.mjs"), `export const Bank = globalThis[${JSON.stringify(folder)}]`)
-  const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("bank.mjs")))
+  const weft = (...args: ReadonlyArray<string>) =>
+    Effect.promise(() => runWeft({})(...args, "--module", at("bank.mjs")))
   return { at, backend, Bank, weft }
 })
 
@@ -60,11 +61,10 @@ it("names a job that is late in an outbox, and a partition that can't be opened"
     Effect.gen(function* () {
       const { at, backend, Bank, weft } = yield* setUp
       yield* Effect.provide(Bank.all(credits.pause), Bank.layer)
-      const id = sentId(1, (yield* Clock.currentTimeMillis) - 3_600_000, "x")
-      const leave = Description.of(credits)!.base.operation("send", (tx) => {
-        const { base } = Description.of(credits)!
-        tx.set(new OutboxCells("credits").keyOf(id), base.values.encode(tx, 1, base.items))
-      })
+      // A sender has left this job behind in 1970.
+      const id = "to-1-000000000-x"
+      const { base } = Description.of(credits)!
+      const leave = base.operation("send", (tx) => tx.set(encode(["credits", null, "outbox", id]), base.values.encode(tx, 1, base.items)))
       yield* Effect.provide(leave as Effect.Effect<void, unknown, Store>, Store.layer(backend(0)))
       rmSync(at("1.weft"))
       const { exitCode, printed } = yield* weft("problems")

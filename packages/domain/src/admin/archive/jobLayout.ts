@@ -151,7 +151,10 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ valueOfDeath: Schema.String, value }),
     Schema.Struct({ death: Death }),
     // A job that waits for another partition, and the last jobs that have arrived from one.
-    Schema.Struct({ sent: Schema.String.check(Schema.makeFilter(isSentId, { expected: "the id of a sent job" })), value }),
+    Schema.Struct({
+      sent: Schema.String.check(Schema.makeFilter(isSentId, { expected: "the id of a sent job" })),
+      value
+    }),
     Schema.Struct({ fromPartition: Schema.Int, receipt: Schema.Array(Schema.String) }),
     // A row of the inbox. Its JSON is a string, because JavaScript would round large numbers.
     Schema.Struct({
@@ -169,7 +172,13 @@ const writeRow = (tx: TxView, queue: string, json: string, index: number): void 
 }
 
 /** Returns the line of a cell. */
-const lineAt = (cells: JobCells, onDeadQueue: OnDeadQueue, outbox: OutboxCells, controls: Key, { key, value: stored }: Item): Line => {
+const lineAt = (
+  cells: JobCells,
+  onDeadQueue: OnDeadQueue,
+  outbox: OutboxCells,
+  controls: Key,
+  { key, value: stored }: Item
+): Line => {
   if (key.startsWith(InboxCells.all.start)) return { inbox: InboxCells.textOf(stored) }
   if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
   if (key === onDeadQueue.wanted) return { hasOnDead: true }
@@ -277,7 +286,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
       const { gate, ofGroup } = line
       if (gate !== undefined)
         return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
-      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"] ?? line["receipt"]
+      const json =
+        line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"] ?? line["receipt"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.

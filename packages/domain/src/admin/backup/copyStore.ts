@@ -220,7 +220,10 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
 const followMillis = 100
 
 /** Streams the changes until `least` has returned a version, and the buffer has reached that version. */
-const changesUntil = (least: Effect.Effect<Version, StoreError>, buffer: ChangeBuffer): Stream.Stream<Frame, StoreError> =>
+const changesUntil = (
+  least: Effect.Effect<Version, StoreError>,
+  buffer: ChangeBuffer
+): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.map(Effect.forkScoped(least), (fiber) => {
       const step = Effect.gen(function* () {
@@ -240,7 +243,10 @@ const changesUntil = (least: Effect.Effect<Version, StoreError>, buffer: ChangeB
  * `beforeEnd` runs when all pages are read, and the copy follows the changes meanwhile. The copy then ends at the
  * version that `beforeEnd` returns, or at a later one.
  */
-export const copyStore = (backend: Backend["Service"], beforeEnd?: Effect.Effect<Version, StoreError>): Stream.Stream<Frame, StoreError> =>
+export const copyStore = (
+  backend: Backend["Service"],
+  beforeEnd?: Effect.Effect<Version, StoreError>
+): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.gen(function* () {
       const first = yield* backend.read({ keys: [restoreMarker], ranges: [{ ...allKeys, limit: 1 }] })

@@ -60,7 +60,8 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
   onProgress: OnProgress = () => Effect.void
 ) {
   const store = yield* storeIn(key)
-  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> => Effect.provideService(step, key, store)
+  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> =>
+    Effect.provideService(step, key, store)
   const steps = new Restorer(key, store.engine)
   yield* refuseIfMoved(key)
   yield* inStore(steps.check(replace))
