@@ -3,7 +3,7 @@ import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
-import { DJobs, DMap, Namespaces, Partitions, Tx } from "@weft/domain"
+import { DJobs, DMap, Namespaces, Partitions, Store, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { patientMillis } from "@weft/domain/testing/patience"
 import { quietMillis } from "../../src/internal/redis/Pushes.ts"
@@ -143,6 +143,27 @@ withRedis("a Redis Cluster of three", () => {
       )
     }).pipe(Effect.scoped, Effect.provide(Shards.layer))
   })
+
+  it.live("a store is copied into 8 partitions, and these into 16", () =>
+    Effect.gen(function* () {
+      const backendOf = (namespace: string) =>
+        RedisBackend.layer({ url: cluster.url, namespace, replyMillis: patientMillis })
+      const partitions = (count: number) =>
+        Partitions.Service<{ count: number }>()("Shards", {
+          count,
+          backend: (index) => backendOf(`of-${count}-${index}`)
+        })
+      const [Eight, Sixteen] = [partitions(8), partitions(16)]
+      const entries = numbers(3000).map((n) => [n, `user ${n}`] as const)
+      yield* Effect.provide(users.setMany(entries), Store.layer(backendOf("single")))
+      yield* Eight.copyFrom(backendOf("single"), { collections: [users] })
+      yield* Sixteen.copyFrom(Eight, { collections: [users] })
+      assert.deepStrictEqual(
+        yield* Effect.provide(Sixteen.all(users.entries()), Sixteen.layer),
+        numbers(16).map((index) => entries.filter(([n]) => Partitions.indexOf(n, 16) === index))
+      )
+    })
+  )
 
   it.live("pushes follow a store whose slot has moved", () =>
     Effect.gen(function* () {

@@ -107,7 +107,7 @@ it("a crash leaves no address taken twice, and none blocked", async () => {
       [ada!, second!]
     ] as const
     const hasCrashed = yield* crashing(servers, commits, (Shop) => shop(Shop, wishes)(0))
-    yield* shop(Shop, [[bob!, second!]])(30_000)
+    yield* shop(Shop, [[bob!, second!]])(18_000)
     const all = (map: typeof owners) =>
       Effect.map(Effect.provide(Shop.all(map.entries()), Shop.layer), (all) => all.flat())
     const used = (yield* all(emails)).map(([customer, email]) => [email, customer] as const)

@@ -1,7 +1,11 @@
 /** In a partition, a map or a set uses only the keys that `partitionBy` gives it. */
 import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
+import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
+import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
+import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Archive, DCounter, DMap, DSet, Migrations, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
@@ -148,4 +152,16 @@ it("a unique index is refused, unless it says that it holds within a partition",
       assert.strictEqual((yield* Effect.flip(users.set(2, { email: "a" }))).reason._tag, "NotUnique")
       assert.deepStrictEqual(yield* users.by.email.get("a"), Option.some([1, { email: "a" }]))
     })
+  ))
+
+it("Weft's own maps need no option", () =>
+  inPartition(() =>
+    Effect.gen(function* () {
+      yield* (yield* KeyValueStore.KeyValueStore).set("a", "b")
+      yield* (yield* (yield* Persistence.BackingPersistence).make("results")).set("a", {}, undefined)
+      yield* (yield* RateLimiter.make).consume({ key: "a", limit: 1, window: "1 second" })
+    }).pipe(
+      Effect.scoped,
+      Effect.provide([WeftKeyValueStore.layer(), WeftPersistence.layerBacking(), WeftRateLimiter.layerStore()])
+    )
   ))
