@@ -15,39 +15,17 @@ import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Version } from "../../core/commits/Version.ts"
 import { Store } from "../../store/Store.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
+import type { Progress, Summary } from "./BackupTypes.ts"
 import { copyFirstPlace } from "./copyFirstPlace.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
 import { withoutEpochs } from "./Restorer.ts"
 import { asRestore, encodeFrames, prepareRestore, readFrames, whileClosed } from "./steps.ts"
 import { writeAtomically } from "./writeAtomically.ts"
 
-/** Describes a complete backup. */
-export interface Summary {
-  /** The random name of the store. A restore into an empty store keeps it. */
-  readonly identity: string
-  /** The backup has the store as it was at this version. */
-  readonly version: Version
-  /** When the store had that version, in milliseconds since 1970. */
-  readonly takenMillis: number
-  /** The number of records: one for each cell, and one more each time that a cell changed after it was copied. */
-  readonly records: number
-  readonly bytes: number
-  /** Identifies the backup: 64 hexadecimal digits. */
-  readonly checksum: string
-  /** Only if this is one file of a backup of all partitions. `backup` is a random name that all its files have. */
-  readonly partition?: { readonly backup: string; readonly index: number; readonly count: number }
-}
-
-/** How far the work has come. A restore verifies the backup, clears the store, and writes to it. */
-export interface Progress {
-  readonly phase: "backup" | "verify" | "clear" | "write"
-  /** Bytes of the backup that are done in this phase. */
-  readonly bytes: number
-}
+export type { Progress, Summary } from "./BackupTypes.ts"
 
 export interface Options<Id> {
   /** `Store` (default), or a class made by `Store.named`. */

@@ -23,7 +23,7 @@ import { corrupt, invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
-import type { Summary } from "./Backup.ts"
+import type { Summary } from "./BackupTypes.ts"
 
 /** The format that this version of Weft writes and reads. */
 const format = 1

@@ -8,7 +8,7 @@ import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { refuseIfMoved } from "../move/refuseIfMoved.ts"
-import type { Progress, Summary } from "./Backup.ts"
+import type { Progress, Summary } from "./BackupTypes.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { checkLimits, isBackedUp, Restorer } from "./Restorer.ts"
 

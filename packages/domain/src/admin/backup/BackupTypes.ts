@@ -1,0 +1,26 @@
+/** What a backup and a restore report. `Backup.ts` exports these types. */
+import type { Version } from "../../core/commits/Version.ts"
+
+/** Describes a complete backup. */
+export interface Summary {
+  /** The random name of the store. A restore into an empty store keeps it. */
+  readonly identity: string
+  /** The backup has the store as it was at this version. */
+  readonly version: Version
+  /** When the store had that version, in milliseconds since 1970. */
+  readonly takenMillis: number
+  /** The number of records: one for each cell, and one more each time that a cell changed after it was copied. */
+  readonly records: number
+  readonly bytes: number
+  /** Identifies the backup: 64 hexadecimal digits. */
+  readonly checksum: string
+  /** Only if this is one file of a backup of all partitions. `backup` is a random name that all its files have. */
+  readonly partition?: { readonly backup: string; readonly index: number; readonly count: number }
+}
+
+/** How far the work has come. A restore verifies the backup, clears the store, and writes to it. */
+export interface Progress {
+  readonly phase: "backup" | "verify" | "clear" | "write"
+  /** Bytes of the backup that are done in this phase. */
+  readonly bytes: number
+}
