@@ -1,7 +1,9 @@
 /** Partitions on two PostgreSQL servers. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Option, Schema, Stream } from "effect"
+import * as NodeServices from "@effect/platform-node/NodeServices"
+import { Effect, FileSystem, Layer, Option, Schema, Stream } from "effect"
 import { Backup, DJobs, DMap, Partitions, Store, Tx } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { withPostgres } from "../services/onPostgres.ts"
 import { type PostgresServer, startPostgres } from "../services/postgres.ts"
@@ -55,5 +57,28 @@ withPostgres("partitions on two servers", () => {
         accounts.map(() => Option.some(1))
       )
     })
+  )
+
+  it.live("a backup during transfers fits together, and the processes go on after its restore", () =>
+    Effect.gen(function* () {
+      const [one, two] = yield* Effect.all([server, server], { concurrency: 2 })
+      const Bank = partitionsOn([one, one, two, two])
+      const directory = yield* (yield* FileSystem.FileSystem).makeTempDirectoryScoped()
+      const change = (account: number, amount: number) =>
+        balances.modifyAt(account, (n) => Option.some(Option.getOrElse(n, () => 0) + amount))
+      const transfer = (from: number, to: number) =>
+        Effect.provide(Tx.transact(Effect.andThen(change(from, -1), Bank.send(credits, to, to))), Bank.get(from))
+      const total = Effect.map(Bank.all(balances.values()), (all) => all.flat().reduce((a, b) => a + b, 0))
+      const running = yield* Layer.build(Bank.layer)
+      const worker = Bank.worker(credits, (to, run) => Tx.transact(Effect.andThen(change(to, 1), run.complete())))
+      yield* Effect.forkScoped(Effect.provideContext(worker, running))
+      const round = Effect.provideContext(Effect.forEach(accounts, (n) => transfer(n, (n + 1) % accounts.length)), running)
+      yield* round
+      yield* Effect.raceFirst(Bank.backup(directory), Effect.forever(round))
+      yield* round
+      yield* Bank.restore(directory, { replace: true })
+      yield* Effect.eventually(round)
+      yield* until(Effect.provideContext(Effect.eventually(total), running), (sum) => sum === 0)
+    }).pipe(Effect.provide(NodeServices.layer))
   )
 })

@@ -242,6 +242,18 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E, S>(
   return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
 })
 
+/** A tool writes no reports. It uses the stores of the class's Layer, if its caller has that. */
+const wholeSetOf = <Self, E, S, E1, R>(
+  tag: Context.Key<Self, Partitions<E, S>>,
+  { backend, count, store }: Pick<Options<E1, R>, "backend" | "count" | "store">
+) =>
+  new WholeSet<E | E1, R>({
+    name: tag.key,
+    count,
+    layerOf: (index) => Store.layer(backend(index), { ...store, reportMillis: 0 }),
+    running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+  })
+
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
 export const Service =
   <Self>() =>
@@ -271,13 +283,7 @@ export const Service =
       )
       return { ...shared, servicesAt }
     })
-    const wholeSet = new WholeSet<E, R1>({
-      name: id,
-      count,
-      layerOf: (index) => Store.layer(backend(index), { ...options.store, reportMillis: 0 }),
-      running: (index) =>
-        Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
-    })
+    const wholeSet = wholeSetOf(tag, options)
     const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,
       layer: Layer.effect(tag, Effect.flatMap(opened, withLayers)),

@@ -34,14 +34,14 @@ const setUp = () => {
 }
 
 /** A process that gets the response to a read only after `goOn`, if `stalls` says so. */
-const stalling = (servers: Servers, stalls: (index: number, keys: string) => boolean) => {
+const stalling = (servers: Servers, stalls: (keys: string) => boolean) => {
   const [hasStalled, goOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
   const backend = (index: number) => {
     const slow = Effect.map(Backend, (store): Backend["Service"] => ({
       ...store,
       read: (request) =>
         Effect.tap(store.read(request), () =>
-          stalls(index, [...request.keys, ...request.ranges.map(({ start }) => start)].join())
+          stalls([...request.keys, ...request.ranges.map(({ start }) => start)].join())
             ? Effect.andThen(hasStalled.open, goOn.await)
             : Effect.void
         )
@@ -55,7 +55,7 @@ const stalling = (servers: Servers, stalls: (index: number, keys: string) => boo
 describe("a pause of arrivals", () => {
   /** Starts a backup that stalls when it has paused arrivals, and sends a job. */
   const sendDuringPause = Effect.fnUntraced(function* ({ send, servers, Shards }: ReturnType<typeof setUp>) {
-    const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("inbox"))
+    const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("inbox"))
     const backup = yield* Effect.forkChild(Slow["~wholeSet"].backupTo(Stream.runCollect))
     yield* hasStalled.await
     yield* send(1)
@@ -112,7 +112,7 @@ describe("a relay that stalls during a restore", () => {
     simulate(
       Effect.gen(function* () {
         const { backup, restore, servers, work } = setUp()
-        const { goOn, hasStalled, Slow } = stalling(servers, (index, keys) => index === 0 && keys.includes("outbox"))
+        const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("pause"))
         const process = yield* Layer.build(Slow.layer)
         const files = yield* backup
         yield* Effect.provideContext(Effect.provide(Slow.send(jobs, target, 1), Slow.at(0)), process)
@@ -129,7 +129,7 @@ describe("a relay that stalls during a restore", () => {
         const { backup, restore, servers, work } = setUp()
         let reads = 0
         // The relay reads the receipt before the arrival, in its transaction, and after it.
-        const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("receipt") && ++reads === 3)
+        const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("receipt") && ++reads === 3)
         const process = yield* Layer.build(Slow.layer)
         const sender = servers.partitions(2)
         const send = Effect.suspend(() => {

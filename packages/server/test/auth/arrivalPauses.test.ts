@@ -1,0 +1,19 @@
+/** The relay of a restricted user must wait for a backup's pause, and delete one that has expired. */
+import { expect, it } from "vitest"
+import type { Write } from "@weft/domain/core/commits/Commit"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { arrivalPauses } from "@weft/domain/core/SystemKeys"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { Access } from "../../src/auth/Access.ts"
+
+const [writer, reader] = [new Access("ada", { write: ["credits"] }), new Access("bob", { read: ["credits"] })]
+const key = arrivalPauses + encodePart("backup")
+const may = (access: Access, write: Write) => access.forbiddenKey({ reads: [], ranges: [], writes: [write] }) === undefined
+
+it("a user who may write can read and delete a pause, but not set one", () => {
+  expect(writer.unreadableKey({ keys: [], ranges: [{ start: arrivalPauses, end: prefixEnd(arrivalPauses) }] })).toBeUndefined()
+  expect(may(writer, { _tag: "Delete", key })).toBe(true)
+  expect(may(writer, { _tag: "Set", key, value: fromCounter(1) })).toBe(false)
+  expect(may(reader, { _tag: "Delete", key })).toBe(false)
+})
