@@ -14,8 +14,7 @@ export const others: Record<string, string> = {
   "The user implements it, or only Weft calls it.": `
     BackendKit.checkFormat BackendKit.epochAfter BackendKit.outcomeOf BackendKit.sealRequest BackendKit.select
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse
-    Inbox.watch Item.add PartitionsClass.openStores Source.requeue Source.take Transport.open Worker.run
-    WorkerRuntime.run`,
+    Inbox.watch Item.add Source.requeue Source.take Transport.open Worker.run WorkerRuntime.run`,
   "It uses no store of its caller. Like any other effect, it runs with each attempt.": `
     Backup.fromFile Backup.verify FenceVerifier.admit FenceVerifier.seen FileBackend.backup FileBackend.compact
     FileBackend.integrity FileBackend.replace FileBackend.salvage JobThreads.serve LiveClient.mutate

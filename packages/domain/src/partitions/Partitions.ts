@@ -20,7 +20,6 @@ import type { FileSystem } from "effect/FileSystem"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type { PlatformError } from "effect/PlatformError"
-import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { Summary } from "../admin/backup/Backup.ts"
 import type { Backend } from "../backend/Backend.ts"
@@ -199,15 +198,9 @@ export interface PartitionsClass<
    * - Cost: reads the source three times, and writes each entry once. Indexes are built at their first use.
    */
   readonly copyFrom: <E2, R2, const C extends Collections = [], const P extends Collections = []>(
-    source: Layer.Layer<Backend, E2, R2> | Pick<PartitionsClass<any, any, E2, R2, any, any>, "openStores">,
+    source: Layer.Layer<Backend, E2, R2> | { readonly "~wholeSet": WholeSet<E2, R2> },
     options: CopyOptions<C, P>
   ) => Effect.Effect<CopySummary, E | E2 | StoreError, R | R2 | Exclude<ServicesOf<C[number] | P[number]>, Store>>
-  /**
-   * Internal: opens the stores, without the option `layer`.
-   *
-   * - Cost: opens `count` stores.
-   */
-  readonly openStores: Effect.Effect<PartitionStores.PartitionStores<E>, E | StoreError, R | Scope.Scope>
 }
 
 const maxCount = 1024
@@ -251,7 +244,8 @@ const wholeSetOf = <Self, E, S, E1, R>(
     name: tag.key,
     count,
     layerOf: (index) => Store.layer(backend(index), { ...store, reportMillis: 0 }),
-    running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+    running: (index) =>
+      Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
   })
 
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
@@ -317,8 +311,7 @@ export const Service =
       restore: (directory, given) => wholeSet.restore(directory, given),
       "~wholeSet": wholeSet,
       worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given)),
-      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>),
-      openStores: opened
+      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>)
     }
     return Object.assign(tag, statics)
   }

@@ -116,7 +116,7 @@ export class WholeSet<E, R> {
   }
 
   /** Opens all partitions. Also fails if their stores belong to different sets. */
-  private openAll(): Effect.Effect<ReadonlyArray<StoreShape>, E | StoreError, R | Scope.Scope> {
+  openAll(): Effect.Effect<ReadonlyArray<StoreShape>, E | StoreError, R | Scope.Scope> {
     return Effect.gen({ self: this }, function* () {
       const stores = yield* Effect.forEach(this.indexes, (index) => this.openUnchecked(index), several)
       const { set } = yield* this.checkMarker(stores[0]!, 0)

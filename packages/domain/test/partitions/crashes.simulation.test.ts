@@ -31,6 +31,13 @@ const crashing = Effect.fnUntraced(function* <E>(
   return yield* Effect.raceFirst(Effect.as(program(own.partitions(2)), false), Deferred.await(crashed))
 })
 
+/** Runs a test for 1, 2, 3 and more commits, until it returns false. Returns the last of these numbers. */
+const eachCommit = async <E>(test: (commits: number) => Effect.Effect<boolean, E>) => {
+  let commits = 0
+  for (let hasMore = true; hasMore;) await simulate(Effect.map(test(++commits), (result) => (hasMore = result)))
+  return commits
+}
+
 for (const hasChanged of [false, true])
   it(`a copy that crashes is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, async () => {
     const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
@@ -57,11 +64,9 @@ for (const hasChanged of [false, true])
         return isChanged ? [own.filter((n) => n !== 5), [], index * 8] : [own, own, index * 7]
       })
       assert.deepStrictEqual<unknown>(yield* read, expected, `after ${commits} commits`)
-      return isOpen
+      return !isOpen
     })
-    let commits = 1
-    while (!(await simulate(crashAfter(commits)))) commits++
-    assert.isAbove(commits, 7)
+    assert.isAbove(await eachCommit(crashAfter), 7)
   })
 
 /** The recipe of "Unique across partitions" in docs/guide/partitions.md. */
@@ -115,7 +120,5 @@ it("a crash leaves no address taken twice, and none blocked", async () => {
     assert.sameDeepMembers(used, yield* all(owners), `after ${commits} commits`)
     return hasCrashed
   })
-  let commits = 1
-  while (await simulate(crashAfter(commits))) commits++
-  assert.isAbove(commits, 12)
+  assert.isAbove(await eachCommit(crashAfter), 12)
 })

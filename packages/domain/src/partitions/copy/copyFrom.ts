@@ -14,12 +14,11 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
 import { Store } from "../../store/Store.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import * as Markers from "../marker.ts"
-import type { PartitionStores } from "../PartitionStores.ts"
+import type { WholeSet } from "../WholeSet.ts"
 import type { Collections, CopyOptions, CopyProgress, CopySummary } from "./CopyTypes.ts"
 import { checkpointsIn, fill } from "./fill.ts"
 import { byName, pagesOf } from "./Sources.ts"
@@ -59,16 +58,13 @@ const changedBetween = (before: ReadonlyArray<Placed>, after: ReadonlyArray<Plac
   )
 }
 
-type Source<E> =
-  | Layer.Layer<Backend, E, any>
-  | { readonly openStores: Effect.Effect<PartitionStores<E>, E | StoreError, any> }
+type Source<E> = Layer.Layer<Backend, E, any> | { readonly "~wholeSet": WholeSet<E, any> }
 
 const open = <E>(layer: Layer.Layer<Store, E, any>) => Effect.map(Layer.build(layer), Context.get(Store))
 
 const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
-  if (!("openStores" in source)) return [yield* Effect.tap(open(Store.layer(source)), Markers.refusePartition)]
-  const { at, count } = yield* source.openStores
-  return yield* Effect.all(Array.makeBy(count, at), unbounded)
+  if ("~wholeSet" in source) return yield* source["~wholeSet"].openAll()
+  return [yield* Effect.tap(open(Store.layer(source)), Markers.refusePartition)]
 })
 
 /** Begins an epoch in each target that is above those of all the stores. */
