@@ -25,6 +25,7 @@ const takingLong = [
   "packages/domain/test/jobs/model/table.test.ts",
   "packages/domain/test/locks/LockTable.test.ts",
   "packages/domain/test/locks/StoreLock.test.ts",
+  "packages/domain/test/partitions/copy.test.ts",
   "packages/domain/test/sessions/largeCleanup.test.ts",
   "packages/domain/test/testing/simCluster.test.ts",
   "packages/domain/test/transaction/besideEffect/programs.test.ts",
