@@ -16,26 +16,35 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { FileSystem } from "effect/FileSystem"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
+import type { Summary } from "../admin/backup/Backup.ts"
 import type { Backend } from "../backend/Backend.ts"
-import { invalidInput, isOutage } from "../backend/errors.ts"
+import { isOutage } from "../backend/errors.ts"
 import { wholeNumber, wholeOption } from "../backend/input/numbers.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { murmur3 } from "../core/keys/murmur3.ts"
+import type { ServicesOf } from "../collections/base/Description.ts"
+import { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
 import { buildOnStore, type LayerOption } from "../store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../store/Store.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import { copyFrom } from "./copy/copyFrom.ts"
+import type { Collections, CopyOptions, CopySummary } from "./copy/CopyTypes.ts"
 import * as PartitionLayers from "./PartitionLayers.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
+import { type BackupOptions, type RestoreOptions, WholeSet } from "./WholeSet.ts"
 
-/** What chooses a partition, such as the id of a customer. A number counts as its decimal digits. */
-export type PartitionKey = string | number | bigint
+export { indexOf, type PartitionKey } from "../collections/base/Placement.ts"
+export type { BackupOptions, RestoreOptions } from "./WholeSet.ts"
+export type { CopyOptions, CopyProgress, CopySummary } from "./copy/CopyTypes.ts"
 
 /** Options of `Service`. */
 export interface Options<E, R, S = never, E2 = never, R2 = never> {
@@ -96,7 +105,7 @@ export interface PartitionsClass<
    */
   readonly get: (key: PartitionKey) => Layer.Layer<Store | S, E | StoreError, Self>
   /**
-   * The store of the partition with this index, for a backup or a migration.
+   * The store of the partition with this index, for a migration or a stream that resumes.
    *
    * - Errors: `InvalidInput` unless the index is from 0 to `count - 1`.
    * - Cost: no round trip once the partition is open.
@@ -144,21 +153,57 @@ export interface PartitionsClass<
     handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<B2, X, R3> & NoPromise<B2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store | S>>
+  /**
+   * Backs up all partitions into a directory, while the application runs. After a `restore`, each `send` has taken
+   * effect once, or is gone together with its transaction. Returns a summary of each partition's file.
+   *
+   * It needs no `layer` of this class, and starts nothing of the option `layer`.
+   *
+   * - Errors: those of `Backup.toFile`. `InvalidInput` if a store is not its partition. `Unavailable` if a partition
+   *   does not answer, or the copies take longer than `maxPause` to end.
+   * - Conflicts: sent jobs wait in their outboxes for a few round trips at the end. Nothing else pauses.
+   * - Cost: that of `Backup.toFile` and 3 commits, in all partitions at the same time.
+   */
+  readonly backup: (
+    directory: string,
+    options?: BackupOptions
+  ) => Effect.Effect<ReadonlyArray<Summary>, E | StoreError | PlatformError, R | FileSystem>
+  /**
+   * Makes all partitions equal to what `backup` has written. It checks all files and stores before it changes any.
+   * Then it closes all partitions, fills them, and opens them. If it fails after the checks or is killed, run it again
+   * with `replace`. Returns a summary of each partition's file.
+   *
+   * Run it without the `layer` of this class, which would make empty stores a new set, and refuses closed ones.
+   *
+   * - Errors: those of `Backup.restore`. `InvalidInput` unless the files are all those of one backup with this `count`.
+   * - Conflicts: it stops all other use of the partitions.
+   * - Cost: that of `Backup.restore`, in 16 partitions at a time.
+   */
+  readonly restore: (
+    directory: string,
+    options?: RestoreOptions
+  ) => Effect.Effect<ReadonlyArray<Summary>, E | StoreError | PlatformError, R | FileSystem>
+  /** Internal. The command line finds the partitions of a module by this member. */
+  readonly "~wholeSet": WholeSet<E, R>
+  /**
+   * Copies a store, or other partitions, into these. They must have no collections, and nobody may write to the source.
+   * Values keep their Schema and their expiry time. The call opens all stores itself, and builds no option `layer`.
+   *
+   * Until the copy is complete, these partitions refuse all other processes. If it fails or is killed, call it again:
+   * it keeps what it has written, as far as the source is still the same.
+   *
+   * - Errors: `InvalidInput`, before anything is written, with a list of all that is neither placed nor named in
+   *   `leave`. Jobs, workflows, stored outcomes, tuple spaces, latches and barriers can't be placed. Also `InvalidInput`
+   *   if two partitions of the source have the same key of a map, or if it notices a writer.
+   * - Cost: reads the source three times, and writes each entry once. Indexes are built at their first use.
+   */
+  readonly copyFrom: <E2, R2, const C extends Collections = [], const P extends Collections = []>(
+    source: Layer.Layer<Backend, E2, R2> | { readonly "~wholeSet": WholeSet<E2, R2> },
+    options: CopyOptions<C, P>
+  ) => Effect.Effect<CopySummary, E | E2 | StoreError, R | R2 | Exclude<ServicesOf<C[number] | P[number]>, Store>>
 }
 
 const maxCount = 1024
-
-/**
- * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`.
- * This will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no
- * safe integer.
- */
-export const indexOf = (key: PartitionKey, count: number): number => {
-  if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
-    return murmur3(String(key)) % count
-  const message = `The key of a partition must be a string, a whole number or a bigint, but is ${typeof key === "number" ? key : typeof key}. Nothing was read or written`
-  throw invalidInput(message)
-}
 
 /** Runs a function that throws nothing but `StoreError`, and fails with that error. */
 const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error as StoreError })
@@ -190,6 +235,19 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E, S>(
   return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
 })
 
+/** A tool writes no reports. It uses the stores of the class's Layer, if its caller has that. */
+const wholeSetOf = <Self, E, S, E1, R>(
+  tag: Context.Key<Self, Partitions<E, S>>,
+  { backend, count, store }: Pick<Options<E1, R>, "backend" | "count" | "store">
+) =>
+  new WholeSet<E | E1, R>({
+    name: tag.key,
+    count,
+    layerOf: (index) => Store.layer(backend(index), { ...store, reportMillis: 0 }),
+    running: (index) =>
+      Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+  })
+
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
 export const Service =
   <Self>() =>
@@ -203,7 +261,8 @@ export const Service =
     const tag = Context.Service<Self, Partitions<E, S>>()(id)
     const servicesAt = (index: number) => Effect.flatMap(tag, (all) => all.servicesAt(index))
     const layerAt = (index: () => number) => Layer.effectContext(Effect.flatMap(checked(index), servicesAt))
-    const opened = PartitionStores.make(id, count, (index) => Store.layer(backend(index), options.store))
+    const storeOf = (index: number) => Store.layer(backend(index), options.store)
+    const opened = PartitionStores.make(id, count, storeOf)
     const withLayers = Effect.fnUntraced(function* (stores: PartitionStores.PartitionStores<E>) {
       const shared = { stores, relay: new Relay(stores) }
       // Without the option, `S` is `never`.
@@ -218,6 +277,7 @@ export const Service =
       )
       return { ...shared, servicesAt }
     })
+    const wholeSet = wholeSetOf(tag, options)
     const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,
       layer: Layer.effect(tag, Effect.flatMap(opened, withLayers)),
@@ -247,7 +307,11 @@ export const Service =
         Effect.flatMap(Effect.all([tag, checked(() => indexOf(key, count))]), ([{ relay }, target]) =>
           relay.send(jobs, target, value)
         ),
-      worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given))
+      backup: (directory, given) => wholeSet.backup(directory, given),
+      restore: (directory, given) => wholeSet.restore(directory, given),
+      "~wholeSet": wholeSet,
+      worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given)),
+      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>)
     }
     return Object.assign(tag, statics)
   }
