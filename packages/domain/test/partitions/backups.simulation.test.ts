@@ -4,6 +4,8 @@
  */
 import { assert, it } from "vitest"
 import { Effect, Exit, Fiber, Layer, Option, Random, Schema, Stream } from "effect"
+import type { ReadRequest } from "../../src/core/commits/Commit.ts"
+import * as InboxCells from "../../src/core/InboxCells.ts"
 import { Backend, DJobs, DMap, Partitions, Tx } from "../../src/index.ts"
 import { isFullScale } from "../../testing/scale.ts"
 import { Situations } from "../../testing/Situations.ts"
@@ -23,12 +25,15 @@ const between = (min: number, max: number) => Random.nextIntBetween(min, max)
 
 const pause = (maxMillis: number) => Effect.flatMap(between(0, maxMillis), Effect.sleep)
 
+/** A copy ends with a read of the inbox. Slow reads of that make the copies end at different moments. */
+const endsCopy = ({ ranges }: ReadRequest) => ranges[0]?.start === InboxCells.all.start
+
 /** A view of the partitions whose calls take up to 10 ms more. One in `stalls` takes up to a second. */
 const slowly = (servers: Servers, stalls: number) => {
   const delay = Effect.flatMap(between(1, stalls), (n) => pause(n === 1 ? 1_000 : 10))
   const slow = Effect.map(Backend, (store) => ({
     ...store,
-    read: (request: Parameters<typeof store.read>[0]) => Effect.andThen(delay, store.read(request)),
+    read: (request: ReadRequest) => Effect.andThen(endsCopy(request) ? pause(600) : delay, store.read(request)),
     commit: (requests: Parameters<typeof store.commit>[0]) => Effect.andThen(delay, store.commit(requests))
   }))
   const backend = (index: number) => Layer.provide(Layer.effect(Backend, slow), servers.layer(String(index)))
@@ -67,7 +72,7 @@ const play = Effect.gen(function* () {
     yield* pause(400)
     const fate = yield* between(1, 4)
     const exit = yield* Effect.exit(
-      fate === 1 ? Effect.timeout(backup(500), yield* between(0, 250)) : backup(fate === 2 ? 30 : 5_000)
+      fate === 1 ? Effect.timeout(backup(500), yield* between(0, 500)) : backup(fate === 2 ? 30 : 5_000)
     )
     if (Exit.isSuccess(exit)) backups.push(exit.value)
     else situations.note(String(exit.cause).includes("maxPause") ? "a pause lapses" : "a backup is killed")
