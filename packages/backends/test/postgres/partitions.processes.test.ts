@@ -72,7 +72,10 @@ withPostgres("partitions on two servers", () => {
       const running = yield* Layer.build(Bank.layer)
       const worker = Bank.worker(credits, (to, run) => Tx.transact(Effect.andThen(change(to, 1), run.complete())))
       yield* Effect.forkScoped(Effect.provideContext(worker, running))
-      const round = Effect.provideContext(Effect.forEach(accounts, (n) => transfer(n, (n + 1) % accounts.length)), running)
+      const round = Effect.provideContext(
+        Effect.forEach(accounts, (n) => transfer(n, (n + 1) % accounts.length)),
+        running
+      )
       yield* round
       yield* Effect.raceFirst(Bank.backup(directory), Effect.forever(round))
       yield* round

@@ -251,7 +251,8 @@ const wholeSetOf = <Self, E, S, E1, R>(
     name: tag.key,
     count,
     layerOf: (index) => Store.layer(backend(index), { ...store, reportMillis: 0 }),
-    running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+    running: (index) =>
+      Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
   })
 
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */

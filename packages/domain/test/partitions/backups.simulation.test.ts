@@ -103,7 +103,8 @@ const firstSeed = Number(process.env["WEFT_SEED"] ?? 1)
 const seeds = Array.from({ length: isFullScale ? 60 : 3 }, (_, i) => firstSeed + i)
 
 it.each(seeds)(
-  "after a restore, each send has taken effect once, or is gone with its transaction (WEFT_SEED=%i)", { timeout: 600_000 },
+  "after a restore, each send has taken effect once, or is gone with its transaction (WEFT_SEED=%i)",
+  { timeout: 600_000 },
   (seed) => simulate(Random.withSeed(play, seed))
 )
 

@@ -9,10 +9,13 @@ import { Access } from "../../src/auth/Access.ts"
 
 const [writer, reader] = [new Access("ada", { write: ["credits"] }), new Access("bob", { read: ["credits"] })]
 const key = arrivalPauses + encodePart("backup")
-const may = (access: Access, write: Write) => access.forbiddenKey({ reads: [], ranges: [], writes: [write] }) === undefined
+const may = (access: Access, write: Write) =>
+  access.forbiddenKey({ reads: [], ranges: [], writes: [write] }) === undefined
 
 it("a user who may write can read and delete a pause, but not set one", () => {
-  expect(writer.unreadableKey({ keys: [], ranges: [{ start: arrivalPauses, end: prefixEnd(arrivalPauses) }] })).toBeUndefined()
+  expect(
+    writer.unreadableKey({ keys: [], ranges: [{ start: arrivalPauses, end: prefixEnd(arrivalPauses) }] })
+  ).toBeUndefined()
   expect(may(writer, { _tag: "Delete", key })).toBe(true)
   expect(may(writer, { _tag: "Set", key, value: fromCounter(1) })).toBe(false)
   expect(may(reader, { _tag: "Delete", key })).toBe(false)

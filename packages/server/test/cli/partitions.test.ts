@@ -64,7 +64,9 @@ it("names a job that is late in an outbox, and a partition that can't be opened"
       // A sender has left this job behind in 1970.
       const id = "to-1-000000000-x"
       const { base } = Description.of(credits)!
-      const leave = base.operation("send", (tx) => tx.set(encode(["credits", null, "outbox", id]), base.values.encode(tx, 1, base.items)))
+      const leave = base.operation("send", (tx) =>
+        tx.set(encode(["credits", null, "outbox", id]), base.values.encode(tx, 1, base.items))
+      )
       yield* Effect.provide(leave as Effect.Effect<void, unknown, Store>, Store.layer(backend(0)))
       rmSync(at("1.weft"))
       const { exitCode, printed } = yield* weft("problems")
