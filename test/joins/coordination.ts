@@ -1,5 +1,5 @@
 /** What each operation of jobs, locks and tuple spaces does inside a transaction. */
-import { Deferred, Effect, Layer, Schema } from "effect"
+import { Deferred, Effect, FileSystem, Layer, Schema } from "effect"
 import { Coordination, DJobs, Lock, Partitions } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { StoreTupleSpace, TupleSpace, Worker, Workers } from "@weft/tuplespace"
@@ -125,7 +125,9 @@ export const coordinationRows: ReadonlyArray<Row> = [
     {
       isRefused: {
         worker: (h) => Effect.provide(Parts.worker(mails, Effect.succeed), h),
-        copyFrom: () => Parts.copyFrom(MemoryBackend.layer(), {})
+        copyFrom: () => Parts.copyFrom(MemoryBackend.layer(), {}),
+        backup: () => Effect.provide(Parts.backup("backup"), FileSystem.layerNoop({})),
+        restore: () => Effect.provide(Parts.restore("backup"), FileSystem.layerNoop({}))
       }
     }
   ),

@@ -177,7 +177,7 @@ export class WholeSet<E, R> {
 
   restore(directory: string, options?: RestoreOptions): WithFiles<E, R> {
     const load = (index: number) => Backup.fromFile(fileOf(directory, index))
-    return Effect.andThen(this.checkFiles(directory), this.restoreFrom(load, options))
+    return asRestore(Effect.andThen(this.checkFiles(directory), this.restoreFrom(load, options)))
   }
 
   /** Checks what `restore` would check of the files. Needs no store. */
