@@ -215,6 +215,7 @@ const serverArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
 
 /** The same for the folders of `server/src/serve`. The files beside them connect them, so no folder imports those. */
 const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
+  partitions: [],
   errors: [],
   limits: [],
   net: ["limits"],

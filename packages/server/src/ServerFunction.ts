@@ -23,12 +23,14 @@ import type { Policy } from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { onlyOnOwnStore } from "./auth/ownStore.ts"
 import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
-import type { Options, ServerFunction } from "./collections/serverFunction.ts"
+import type { Needs, Options, ServerFunction } from "./collections/serverFunction.ts"
 import { hasNoSession } from "./protocol/calls/sessionHeaders.ts"
 import { bodyLimit } from "./serve/limits/bodyLimit.ts"
 import { sessionId } from "./serve/locks/sessionHandlers.ts"
+import { inPartition } from "./serve/partitions/partitionOf.ts"
 
 export { JobLease } from "./collections/jobs.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
@@ -60,11 +62,14 @@ export const make = <
   R = never,
   Id = Store,
   Retry = unknown,
-  const Timeout = unknown
+  const Timeout = unknown,
+  Set = never,
+  Provided = never
 >(
   name: string,
   {
     error,
+    partition,
     payload,
     rememberKeysFor = "1 day",
     retry,
@@ -73,7 +78,7 @@ export const make = <
     success,
     timeout,
     ...others
-  }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>> & {
+  }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>, Set, Provided> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
     /**
@@ -84,7 +89,7 @@ export const make = <
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
     readonly rememberKeysFor?: Duration.Input | undefined
   }
-): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"] | BoundErrors<Retry, Timeout>, Id | Tx.Needs<R, Id>> => {
+): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"] | BoundErrors<Retry, Timeout>, Needs<R, Id, Set, Provided>> => {
   checkFeatures("ServerFunction.make", others, [])
   const store: StoreKey<any> = given ?? Store
   const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
@@ -97,7 +102,7 @@ export const make = <
   const limited = timeout === undefined ? bodyLimit(name, store) : identity
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
     Tx.transactWith(limited(Effect.suspend(() => run(input))), options)
-  return Object.assign(call, { "~serverFunction": { name, store, payload, success, error, keyMillis } })
+  return Object.assign(inPartition(name, { partition, store: given }, call), { "~serverFunction": { name, store, payload, success, error, keyMillis, partition } })
 }
 
 /**
@@ -127,7 +132,7 @@ export const withRun = <A, B, R, C, X>(
   { id, job, session }: typeof JobLease.Type,
   step: (run: Run<B, R, C>) => Effect.Effect<X, JobLost | StoreError, NoInfer<R>>
 ): Effect.Effect<X, JobLost | StoreError, R> =>
-  Effect.flatMap(visibleCaller, ({ user }) =>
+  Effect.flatMap(Effect.andThen(onlyOnOwnStore("The job of a client"), visibleCaller), ({ user }) =>
     // The cast is right, because `DJobs.make` has made this handle.
     (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
       Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, sessionId(user, session))),

@@ -22,8 +22,9 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import type { ServerQuery } from "./collections/query.ts"
-import type { Options as CommonOptions } from "./collections/serverFunction.ts"
+import type { Needs, Options as CommonOptions } from "./collections/serverFunction.ts"
 import { wire } from "./protocol/Wire.ts"
+import { inPartition, partitionOf } from "./serve/partitions/partitionOf.ts"
 
 export type { Query, RemoteQuery, ServerQuery } from "./collections/query.ts"
 
@@ -34,8 +35,10 @@ export interface Options<
   ES extends Schema.Constraint,
   R,
   Id,
-  RA = R
-> extends CommonOptions<F, S, ES, R, Id> {
+  RA = R,
+  Set = never,
+  Provided = never
+> extends CommonOptions<F, S, ES, R, Id, never, Set, Provided> {
   /**
    * Decides whether the caller may have the result, at the same version of the store. Return `true` to admit the caller.
    * Return `false` for `Denied`, or fail with the declared `error`. It may only read.
@@ -80,13 +83,15 @@ export const make = <
   ES extends Schema.Constraint = Schema.Never,
   R = never,
   Id = Store,
-  RA = never
+  RA = never,
+  Set = never,
+  Provided = never
 >(
   name: string,
-  options: Options<F, S, ES, R, Id, RA>
-): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R | RA, Id>> => {
+  options: Options<F, S, ES, R, Id, RA, Set, Provided>
+): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Needs<R | RA, Id, Set, Provided>> => {
   checkFeatures("ServerQuery.make", options, ["authorize"])
-  const { authorize: decide, error, payload, run, store: given, success } = options
+  const { authorize: decide, error, partition, payload, run, store: given, success } = options
   type Input = Schema.Struct.Type<F>
   const store: StoreKey<any> = given ?? Store
   const lifetimeMillis = lifetimeOption(options.lifetime)
@@ -104,10 +109,14 @@ export const make = <
   const call = (input: Input): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
     Tx.transactWith(readOnly(whole(input), name), { label: name, store })
   const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
-  const live = (input: Input): Stream.Stream<S["Type"], ES["Type"] | StoreError, any> =>
+  const results = (input: Input): Stream.Stream<S["Type"], ES["Type"] | StoreError, any> =>
     Stream.map(liveQuery(whole(input), store, { equivalence, label: name }), ({ value }) => value)
-  return Object.assign(call, {
+  const live: typeof results =
+    partition === undefined
+      ? results
+      : (input) => Stream.unwrap(Effect.map(partitionOf(partition, input), (services) => Stream.provideContext(results(input), services)))
+  return Object.assign(inPartition(name, options, call), {
     live,
-    "~serverQuery": { name, store, payload, success, error, body, authorize, lifetimeMillis }
+    "~serverQuery": { name, store, payload, success, error, body, authorize, lifetimeMillis, partitionOf: partition && ((input: Input) => partitionOf(partition, input)) }
   })
 }

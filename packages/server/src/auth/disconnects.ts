@@ -14,6 +14,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "./needs.ts"
+import { onlyOnOwnStore } from "./ownStore.ts"
 
 const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
@@ -29,6 +30,7 @@ type Entry = readonly [number: number, user: string]
 export const disconnect = (user: string): Effect.Effect<void, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
+      yield* onlyOnOwnStore("login.disconnect")
       const [last = 0] = yield* log.keys({ reverse: true, limit: 1 })
       yield* log.set(last + 1, user)
       yield* log.remove(last + 1 - logLength)

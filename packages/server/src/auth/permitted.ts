@@ -1,4 +1,5 @@
 /** Lets the calls of a user reach only the collections, locks and functions for which the user has a right (`Rights.ts`). */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -12,6 +13,7 @@ import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
 import { allOf, covers, mayHaveSessions, missingRight, type Need, nobody, type Rights } from "./needs.ts"
 import { type Caller, currentCaller, isGranted, type Restricted } from "./Caller.ts"
+import { OwnStore } from "./ownStore.ts"
 import { rights } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
@@ -27,7 +29,7 @@ export interface Target {
   readonly isWrite: boolean
   /** Whether the call only reads, so that the right to read is all that it needs. */
   readonly isReading?: boolean | undefined
-  /** `undefined` if the call runs outside of transactions. */
+  /** `undefined` if the call runs outside of transactions, or in a partition. */
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
   readonly waits: boolean
@@ -45,12 +47,13 @@ const needsOf = ({ call, isWrite, kind = "collection", name }: Target): Readonly
 ]
 
 /**
- * Reads the rights that are stored for a user. They are in the service `Store`. Without that service, there are none.
+ * Reads the rights that are stored for a user. They are in the server's own `Store`. Without one, there are none.
  */
 const entryOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
-  Effect.flatMap(Effect.serviceOption(Store), (store) =>
-    Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value)
-  )
+  Effect.withFiber((fiber) => {
+    const store = fiber.getRef(OwnStore) ?? Context.getOrUndefined(fiber.context, Store)
+    return store === undefined ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store)
+  })
 
 /** Returns the rights of the calling user: those of its entry, and those of its login. */
 export const rightsOf = (caller: Restricted): Effect.Effect<Option.Option<Rights>, StoreError> =>

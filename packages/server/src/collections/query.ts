@@ -20,7 +20,7 @@ import { failuresOf, ServerDefect } from "../protocol/protocolError.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
 import { argumentFields } from "./sentFields.ts"
-import type { Declaration } from "./serverFunction.ts"
+import type { Declaration, ServerNeeds } from "./serverFunction.ts"
 import { compareCall } from "./signatureTable.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
@@ -102,7 +102,7 @@ const queryHandle = <P, A, E>(
 
 export interface QueryKind extends KindTypes {
   readonly types: this["handle"] extends ServerQuery<infer P, infer A, infer E, infer R>
-    ? Types<QueryTable<P, A, E>, RemoteQuery<P, A, E>, R>
+    ? Types<QueryTable<P, A, E>, RemoteQuery<P, A, E>, ServerNeeds<R>>
     : never
 }
 

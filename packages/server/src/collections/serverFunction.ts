@@ -1,13 +1,17 @@
 /**
  * Functions of the server (`ServerFunction`) over RPC: their types, the table of their calls, and the client's handle.
  */
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec } from "@weft/domain/internal"
+import type { PartitionKey, Partitions } from "@weft/domain/Partitions"
+import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { SchemaHint } from "@weft/domain/internal/client"
+import type * as Tx from "@weft/domain/Tx"
 import { patiently } from "../client/patiently.ts"
 import type { Remote } from "../client/Remote.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
@@ -16,6 +20,23 @@ import { type Call, type Stub, kind, type KindTypes, type Member, type Table, ty
 import { argumentFields } from "./sentFields.ts"
 import { compareCall } from "./signatureTable.ts"
 
+type KeyOfUser = Effect.Effect<PartitionKey, StoreError>
+
+/**
+ * Says in which partition a call with the payload `P` runs. `Set` is the service of the partitions, and `Provided` what
+ * their option `layer` provides.
+ */
+export interface Partition<P, Set = any, Provided = any> {
+  /** The class that `Partitions.Service` has made. The server requires it. */
+  readonly of: Context.Key<Set, Partitions<any, Provided>> & { readonly count: number }
+  /**
+   * The partition key: a function of the payload, or an Effect if the key follows from the user alone. Only then can a
+   * function be a page's mutation. Both may use `login.identity` and `Rights.User`. A retried call must get the same key,
+   * on each server, or it could take effect in two partitions.
+   */
+  readonly by: KeyOfUser | ((payload: P) => PartitionKey | KeyOfUser)
+}
+
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. `E`: errors that need no Schema. */
 export interface Options<
   F extends Schema.Struct.Fields,
@@ -23,7 +44,9 @@ export interface Options<
   ES extends Schema.Constraint,
   R,
   Id,
-  E = never
+  E = never,
+  Set = never,
+  Provided = never
 > {
   /** The fields of the input. */
   readonly payload: F
@@ -33,11 +56,24 @@ export interface Options<
   readonly error?: ES | undefined
   /** The store of the transaction. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
+  /**
+   * Runs the transaction in a partition, with the services of that partition's `layer`. Clients need not know of it. Such
+   * calls keep no order among each other, unless they are mutations.
+   */
+  readonly partition?: Partition<NoInfer<Schema.Struct.Type<F>>, Set, Provided> | undefined
   /** The body of the transaction. It may run several times. `login.identity` and `Rights.User` name the caller. */
   readonly run: (
     payload: NoInfer<Schema.Struct.Type<F>>
   ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"] | E> | StoreError, R>
 }
+
+/** The services of a function or a query whose body needs `R`. A partition brings its own `Store`. */
+export type Needs<R, Id, Set, Provided> = [Set] extends [never]
+  ? Id | Tx.Needs<R, Id>
+  : Set | Exclude<Tx.Needs<R, Id>, Provided>
+
+/** The services of a server for a function or a query. For one in partitions, it still needs a `Store` of its own. */
+export type ServerNeeds<R> = [Extract<R, { readonly key: `@weft/Store/${string}` }>] extends [never] ? R | Store : R
 
 /** What a client knows of a function or a query. */
 export interface Declaration {
@@ -51,7 +87,7 @@ export interface Declaration {
 /** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
 export interface ServerFunction<in out P, out A, out E, out R> {
   (payload: P): Effect.Effect<A, E | StoreError, R>
-  readonly "~serverFunction": Declaration & { readonly keyMillis: number }
+  readonly "~serverFunction": Declaration & { readonly keyMillis: number; readonly partition?: Partition<P> | undefined }
 }
 
 /** Options of one call of a function by a client. */
@@ -90,7 +126,7 @@ const functionHandle =
 
 export interface FunctionKind extends KindTypes {
   readonly types: this["handle"] extends ServerFunction<infer P, infer A, infer E, infer R>
-    ? Types<FunctionTable<P, A, E>, RemoteFunction<P, A, E>, R>
+    ? Types<FunctionTable<P, A, E>, RemoteFunction<P, A, E>, ServerNeeds<R>>
     : never
 }
 

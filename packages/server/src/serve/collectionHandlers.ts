@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
@@ -17,6 +18,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { administrator, Caller, currentCaller, endUserOf } from "../auth/Caller.ts"
 import type { AnyLogin } from "../auth/identity.ts"
+import { refuseRights } from "../auth/ownStore.ts"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import type { Call, IdempotencyKey, Member, Operation, Requeuing, ServerCall } from "../collections/Kind.ts"
@@ -41,6 +43,7 @@ import type { WorkLimits } from "./limits/Workload.ts"
 import { LiveQueries } from "./live/LiveQueries.ts"
 import { locksIn } from "./locks/lockHandlers.ts"
 import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "./locks/sessionHandlers.ts"
+import { Router } from "./partitions/Router.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { atStore } from "./storeRefusal.ts"
 
@@ -60,6 +63,7 @@ interface Others {
   readonly locks: ReadonlyMap<string, Locks>
   readonly named: (name: string) => ReadonlyArray<unknown>
   readonly live: LiveQueries
+  readonly router: Router
 }
 
 /** One call of a member. The operation gets it as its `ServerCall`, which is all that it may ask of the server. */
@@ -194,12 +198,13 @@ const wrapperOf = (
 
 /**
  * Returns the handler of one operation. From the outside in, a call passes: the guard with its limits, the check that
- * it has reached the right store, its session and locks, the reporting of errors, the order of its pipeline,
+ * it has reached the right store, its session and locks, its partition, the reporting of errors, the order of its pipeline,
  * deduplication, and the check of its right.
  */
 const handlerOf = (guard: Guards, others: Others, label: string, member: Member, operation: Operation) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
-  const { stores } = others
+  const { router, stores } = others
+  const isInPartition = router.has(member)
   const store = storeOf(member, operation)
   const target = {
     kind: member.need,
@@ -207,7 +212,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     call: label,
     isWrite: right === "write" || isUpkeep === true,
     isReading: right === "read",
-    store,
+    store: isInPartition ? undefined : store,
     waits: waits(mode),
     isLease: mode === "wait" && runs === "standalone",
     isRepeatable: mode === "read" && isUpkeep !== true && right === "read",
@@ -235,8 +240,10 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
-  return guard.call(label, target, (payload, request, permit) => {
-    const { headers, pipelined } = request
+  return guard.call(label, target, (payload: any, request, permit) => {
+    const { headers } = request
+    // Calls in different partitions have no entry in common that could keep their order.
+    const pipelined = isInPartition && !request.pipelined?.order.isMutation ? undefined : request.pipelined
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
     // The cast only widens the error type: `permit` passes on all errors of the operation.
@@ -246,7 +253,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const refusal = refusalOf(member.name, payload)
     if (refusal === undefined) call.key = operation.keyOf?.(payload)
     const own = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
-    const body = ordered.isFunction && writes(mode) ? asReader(own, pipelined) : own
+    const guarded = isInPartition && writes(mode) ? Effect.tap(own, refuseRights) : own
+    const body = ordered.isFunction && writes(mode) ? asReader(guarded, pipelined) : own
     const signature = headers[signatureHeader]
     if (signature !== undefined) call.fit = requireFit(member, signature)
     const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)
@@ -257,7 +265,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const sequenced = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
     const handled = others.live.reporting(request, sequenced)
     const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
-    const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
+    const routed = writes(mode) ? router.route(member, call, operation.keyOf ? payload.args : payload, failInFunction, discreet) : discreet
+    const reported = isUpkeep === true ? routed : reportingDefects(label, routed)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })
 }
@@ -273,9 +282,10 @@ export const layerTypedHandlers = <const C extends Readonly<Record<string, unkno
   const locks = new Map(Array.from(stores, ([key, store]) => [key, locksIn(store, Object.values(collections))]))
   const guard = guards(limits)
   const { login } = limits
-  const handlers = Effect.map(Effect.context<never>(), (context) => {
-    const live = new LiveQueries(members, guard, context, login !== undefined, new Memory(limits))
-    const others = { stores, locks, named, live }
+  const handlers = Effect.map(Effect.context<Scope.Scope>(), (context) => {
+    const router = new Router(collections, members, context)
+    const live = new LiveQueries(members, guard, context, login !== undefined, new Memory(limits), router.ofMutations)
+    const others = { stores, locks, named, live, router }
     return served.flatMap(([tag, member]) =>
       Object.entries(member.table).map(([name, operation]) => {
         const label = `${tag}.${name}`

@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import { requireRights } from "../../auth/permitted.ts"
@@ -129,7 +130,8 @@ export class LiveQueries {
     guard: Guards,
     context: Context.Context<never>,
     hasEndUsers: boolean,
-    memory: Memory
+    memory: Memory,
+    partitionOfMutations: Effect.Effect<Context.Context<Store> | undefined, StoreError, any>
   ) {
     this.memory = memory
     this.guard = guard
@@ -138,7 +140,7 @@ export class LiveQueries {
       if (query !== undefined)
         this.served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
-      const query = new ServedQuery(progressTag(store.key), progressQuery(store), hasEndUsers)
+      const query = new ServedQuery(progressTag(store.key), progressQuery(store, store.key === Store.key ? () => partitionOfMutations : undefined), hasEndUsers)
       this.served.set(progressTag(store.key), { query, store: store.key })
       this.ofProgress.add(query)
     }
@@ -207,7 +209,7 @@ export class LiveQueries {
     // With the option `audit`, each user has a `Store` of its own. But one transaction may have to run a personal query
     // together with shared ones (`JointRuns`), so they all use the same `Store`.
     const personal = Context.add(own, store, Context.getUnsafe(context, store))
-    const common = { store, context, withCommonPermit: this.withCommonPermit }
+    const common = { store, withCommonPermit: this.withCommonPermit }
     const number = this.opened++
     const present = presentOf(Context.getUnsafe(own, store))
     const withPermit = (label: string) => this.guard.withPermit(label, call.client, user)
@@ -222,6 +224,7 @@ export class LiveQueries {
         return { account, close: () => account.close() }
       },
       present,
+      presentIn: presentOf,
       runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries")),
       checkOf: (served) =>
         caller._tag === "Administrator" ||
@@ -237,12 +240,14 @@ export class LiveQueries {
             : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
         return Effect.runForkWith(own as Context.Context<any>)(admitted)
       },
-      join: (follower, name, served, body, isPersonal) => {
+      join: (follower, name, served, { partition: given, run }, isPersonal) => {
         const isAlone = isPersonal || !shares
-        const key = isAlone ? `${number} ${name}` : name
+        const partition = given === Context.getUnsafe(own, store) ? undefined : given
+        const placed = partition === undefined ? name : `${partition.engine.clientId} ${name}`
+        const key = isAlone ? `${number} ${placed}` : placed
         const query =
           this.queries.get(key) ??
-          new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
+          new SharedQuery(key, served, run, { ...common, partition, context: partition === undefined ? context : Context.add(context, store, partition), personal: isAlone ? personal : undefined })
         this.queries.set(key, query)
         query.followers.add(follower)
         query.forgetIfInDoubt()

@@ -1,12 +1,14 @@
 /** A query of the record, as the server of live queries sees it: it decodes payloads, and encodes results. */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { readOnly } from "@weft/domain/internal"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey, StoreShape } from "@weft/domain/extension"
 import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
@@ -17,12 +19,19 @@ import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { countFailure } from "../errors/countFailure.ts"
 import { closedAsUnavailable, reportingDefects } from "../errors/defects.ts"
-import { redactErrors } from "../errors/redactErrors.ts"
+import { failForCaller, redactErrors } from "../errors/redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
 import type { ResultText } from "./ResultText.ts"
 
 /** How a run has ended. `None`: it would wait, by `Tx.retry`. */
 export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
+
+/** The body of a transaction that runs a query for one payload. */
+export interface Body {
+  readonly run: Effect.Effect<Outcome, StoreError, any>
+  /** The store of the transaction, if the query names its partition. */
+  readonly partition: StoreShape | undefined
+}
 
 /**
  * The most characters of a result. A frame escapes the text, which can double its length. A frame that is too long
@@ -50,6 +59,7 @@ export class ServedQuery {
   readonly authorization: ServedQuery | undefined
   private readonly query: QueryBody<unknown, unknown, unknown>
   private readonly decode: (json: string) => Effect.Effect<unknown, StoreError>
+  private readonly failForCaller: ReturnType<typeof failForCaller>
   private readonly valueText: Encoder
   private readonly errorText: (error: unknown) => Effect.Effect<ResultText>
 
@@ -61,6 +71,7 @@ export class ServedQuery {
     this.name = query.name
     this.lifetimeMillis = query.lifetimeMillis
     this.query = query
+    this.failForCaller = failForCaller(this.label)
     const decode = Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(query.payload, true)))
     this.decode = (json) =>
       Effect.matchEffect(decode(json), {
@@ -82,18 +93,24 @@ export class ServedQuery {
    * that as its `Outcome`. So the transaction succeeds, and each outcome has a version and a read set. Only a failure
    * of the store fails it.
    */
-  bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
+  bodyOf(payload: string): Effect.Effect<Body, StoreError, any> {
     // Decoding the payload may ask who the caller is, and put that into the input. The result is then personal. So in
     // that case the body asks for the caller too, which keeps its runs from being shared.
     let isPersonal = false
     const decoded = noticingIdentity(this.decode(payload), () => (isPersonal = true))
-    return Effect.map(decoded, (input) => {
+    return Effect.flatMap(decoded, (input) => {
       const body = this.query.body(input)
       const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(visibleCaller, body) : body, this.name))
-      return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
+      const ended = Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
         const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
         return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
       })
+      // The partition may depend on the user. The result does not for that reason, so the users of a partition share it.
+      const services = Effect.suspend(() => this.query.partitionOf?.(input) ?? Effect.undefined)
+      return Effect.map(Effect.catch(services, this.failForCaller), (found) => ({
+        run: found === undefined ? ended : Effect.provideContext(ended, found),
+        partition: found && Context.get(found, Store)
+      }))
     })
   }
 

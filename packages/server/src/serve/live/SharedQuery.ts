@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey, StoreShape } from "@weft/domain/extension"
 import {
   defaultLifetimeMillis,
   despiteOutages,
@@ -101,6 +101,8 @@ export interface Follower {
 
 export interface Setting {
   readonly store: StoreKey<any>
+  /** The partition that takes the place of `store` in `context`, unless it is the server's own store. */
+  readonly partition: StoreShape | undefined
   /** The context of the transactions. */
   readonly context: Context.Context<never>
   /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */

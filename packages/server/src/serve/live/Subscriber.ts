@@ -15,6 +15,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
+import type { StoreShape } from "@weft/domain/extension"
 import type { WithPermit } from "@weft/domain/internal"
 import { limitExceeded, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -31,13 +32,12 @@ import { isProgressTag } from "../../protocol/live/mutations.ts"
 import { textHash } from "../../protocol/live/textHash.ts"
 import { Intake } from "../limits/Intake.ts"
 import type { Account } from "../limits/Memory.ts"
-import { agree, type Agreement } from "./agreement.ts"
+import type { Agreement } from "./agreement.ts"
 import { KeptResult } from "./KeptResult.ts"
+import { PartitionVersions } from "./PartitionVersions.ts"
 import type { ResultText } from "./ResultText.ts"
-import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
+import { type Body, failureText, type ServedQuery } from "./ServedQuery.ts"
 import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
-
-type Body = Effect.Effect<Outcome, StoreError, any>
 
 /**
  * How a query runs. `shared`: once for all its subscribers. `personal`: for one subscriber, because it asks who the
@@ -70,6 +70,7 @@ export interface Surroundings {
    * other servers, even if the reads of this one lag.
    */
   readonly present: (minVersion: number, isAfterOthers: boolean) => Effect.Effect<number, StoreError>
+  readonly presentIn: (partition: StoreShape) => Surroundings["present"]
 }
 
 class Subscription implements Follower {
@@ -177,10 +178,18 @@ class Subscription implements Follower {
     return this.isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
   }
 
+  /** Returns the version of an agreement in the store of this query. */
+  versionIn({ partitions, version }: Agreement): number | undefined {
+    const partition = (this.query ?? this.authorization)?.setting.partition
+    return partition === undefined ? version : partitions?.get(partition)
+  }
+
   /** Returns the update of this query for the frame of an agreement, if the client needs one. */
   updateBy(agreement: Agreement): Update | undefined {
     if (this.query === undefined && this.authorization === undefined) return undefined
-    const { behind, results, version } = agreement
+    const { behind, results } = agreement
+    // The query was part of the agreement, so its store has a version.
+    const version = this.versionIn(agreement)!
     const source = this.sourceIn(agreement)
     const result = source && results.get(source)
     const minVersion = (this.minVersion ??= version)
@@ -201,6 +210,7 @@ export class Subscriber {
   /** Open if the client may need a frame. */
   private readonly isDue = Latch.makeUnsafe(true)
   private version = -1
+  private readonly partitions = new PartitionVersions()
   private readonly clientVersion: number
   /**
    * Whether the next frame must be at the store's present version. Otherwise it could consist of shared results that
@@ -391,7 +401,7 @@ export class Subscriber {
       if (this.needsPresent) yield* this.readPresent()
       if (subscriptions.some(({ start }) => start !== undefined)) yield* startInPortions(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
-      const agreement = yield* agree(queriesOf(subscriptions), this.version, this.around.runJointly)
+      const agreement = yield* this.partitions.agree(queriesOf(subscriptions), this.version, this.around)
       this.version = agreement.version
       if (agreement.isOutdated) this.wake()
       if (joinAsNeeded(subscriptions, agreement)) continue
@@ -418,6 +428,7 @@ export class Subscriber {
 
   private readPresent(): Effect.Effect<void, StoreError> {
     const present = this.around.present(this.clientVersion, this.isAfterOthers)
+    this.partitions.needPresent(this.isAfterOthers)
     this.needsPresent = this.isAfterOthers = false
     return Effect.map(present, (version) => void (this.version = Math.max(this.version, version)))
   }
@@ -448,10 +459,12 @@ export class Subscriber {
  * Runs `body` only if `authorize` succeeds. Otherwise the query has no result, as if it waited, and the subscriber gets
  * the error from its separate `authorization` query.
  */
-const ifAuthorized = (authorize: Body, body: Body): Body =>
-  Effect.flatMap(authorize, (outcome) =>
-    Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
+const ifAuthorized = (authorize: Body, { partition, run }: Body): Body => ({
+  partition,
+  run: Effect.flatMap(authorize.run, (outcome) =>
+    Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? run : Effect.succeed(Exit.succeed(Option.none()))
   )
+})
 
 /** Moves each subscription to the way in which it must run next (`nextWay`). Returns whether any has moved. */
 const joinAsNeeded = (subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): boolean => {
@@ -487,14 +500,14 @@ function* startInPortions(subscriptions: ReadonlyArray<Subscription>): Effect.fn
  */
 const withholdOlderResults = (
   subscriptions: ReadonlyArray<Subscription>,
-  { results, version }: Agreement,
+  agreement: Agreement,
   reportsCalls: boolean
 ): void => {
   const progress = subscriptions.find(({ isProgress }) => isProgress)
   if (progress === undefined) return
-  if (!reportsCalls && progress.isCurrent && results.get(progress.query!)?.text?.equals(progress.text)) return
+  if (!reportsCalls && progress.isCurrent && agreement.results.get(progress.query!)?.text?.equals(progress.text)) return
   for (const subscription of subscriptions)
-    if (subscription.text !== undefined || subscription.isKnown !== undefined) subscription.minVersion = version
+    if (subscription.text !== undefined || subscription.isKnown !== undefined) subscription.minVersion = subscription.versionIn(agreement)
 }
 
 const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<SharedQuery> => {

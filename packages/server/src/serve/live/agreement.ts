@@ -10,6 +10,7 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import type { StoreShape } from "@weft/domain/extension"
 import { type WithPermit, runQuery } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -18,6 +19,8 @@ import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {
   readonly version: number
+  /** For the results of queries in partitions, these take the place of `version` (`PartitionVersions.ts`). */
+  readonly partitions?: ReadonlyMap<StoreShape, number> | undefined
   /** A *late* query, whose run takes too long, has no result, or one that does not hold at `version`. */
   readonly results: ReadonlyMap<SharedQuery, Result>
   /** The queries whose results don't hold at `version`. */

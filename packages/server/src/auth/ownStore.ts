@@ -1,0 +1,28 @@
+/** Guards what exists only in the server's own `Store`, while a function runs on the `Store` of a partition. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { StoreShape } from "@weft/domain/extension"
+import { attemptOf, Description } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { rights } from "./Rights.ts"
+
+/** The server's own store, while a server runs this fiber's function in a partition. */
+export const OwnStore = Context.Reference<StoreShape | undefined>("@weft/server/OwnStore", { defaultValue: () => undefined })
+
+/** Fails in every partition, also in one that is the server's `Store`. Otherwise the call would work for some keys only. */
+export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(OwnStore, (own) =>
+    own !== undefined
+      ? invalidInput(
+          `${what} needs the server's own store, but this function runs in a partition. Nothing was changed. Use it in a function without the option \`partition\``
+        )
+      : Effect.void
+  )
+
+const { items } = Description.of(rights)!.base
+
+/** Ends the body of a function in a partition. Servers read no rights there, so a change of them would have no effect. */
+export const refuseRights: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
+  attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items)) ? onlyOnOwnStore("Rights.rights") : Effect.void
+)

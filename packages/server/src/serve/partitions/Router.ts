@@ -1,0 +1,131 @@
+/**
+ * Runs the calls of a server's functions in their partitions, for `collectionHandlers.ts`. All that a call does on
+ * `Store` then happens there: its transaction, its stored outcome, and its entry in the audit log.
+ *
+ * A page's mutations keep their order by one entry, which each of them writes (`calls/Mutation.ts`). So all must run in
+ * one store. That is the user's partition if some function's partition follows from the user alone, or else `Store`.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { Fences } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { OwnStore } from "../../auth/ownStore.ts"
+import type { Permit } from "../../auth/permitted.ts"
+import { auditTransactions, IsAudited, openAudit } from "../../auth/withAuditLog.ts"
+import type { Member } from "../../collections/Kind.ts"
+import type { Partition, ServerFunction } from "../../collections/serverFunction.ts"
+import type { Plan } from "../../collections/plan.ts"
+import { partitionOf } from "./partitionOf.ts"
+
+/** A function whose partition follows from the user alone. */
+interface ByUser {
+  readonly name: string
+  readonly of: Partition<unknown>["of"]
+  readonly by: Extract<Partition<unknown>["by"], Effect.Effect<unknown, unknown>>
+}
+
+interface Routed {
+  readonly mutation: object | undefined
+  readonly permit: Permit
+}
+
+type Redact = (error: StoreError) => Effect.Effect<never, StoreError>
+
+export class Router {
+  /** The context of the handlers' Layer, with its scope. */
+  private readonly context: Context.Context<Scope.Scope>
+  private readonly partitions = new Map<Member, Partition<unknown>>()
+  /** The first such function of the record decides where the mutations of pages run. */
+  private readonly byUser: ByUser | undefined
+
+  /** Takes the options from the handles of `record`. A `Member` lacks them, because browsers load the code that makes it. */
+  constructor(record: Readonly<Record<string, unknown>>, members: Plan["members"], context: Router["context"]) {
+    this.context = context
+    for (const [tag, member] of members) {
+      const partition = (record[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]?.partition
+      if (partition === undefined) continue
+      this.partitions.set(member, partition)
+      if (Effect.isEffect(partition.by)) this.byUser ??= { name: member.name, of: partition.of, by: partition.by }
+    }
+  }
+
+  /** Whether a member is a function or a query that runs in partitions. */
+  has(member: Member): boolean {
+    return this.partitions.has(member) || member.query?.partitionOf !== undefined
+  }
+
+  /** Returns the partition of the caller's mutations, or `undefined` if they run on `Store`, as those of a visitor do. */
+  readonly ofMutations: Effect.Effect<Context.Context<Store> | undefined, StoreError, any> = Effect.suspend(() =>
+    this.byUser === undefined ? Effect.undefined : unlessVisitor(partitionOf(this.byUser, undefined))
+  )
+
+  /**
+   * Runs a call that writes in its partition, or refuses it. `input` is the payload of a function, and `fail` redacts an
+   * error. An error reveals the member's name, so the right is checked before each.
+   */
+  route<E>(member: Member, { mutation, permit }: Routed, input: unknown, fail: Redact, call: Effect.Effect<unknown, E, any>) {
+    const partition = this.partitions.get(member)
+    const isMutation = mutation !== undefined
+    const mayBeElsewhere = isMutation && this.byUser !== undefined && member.store?.key === Store.key
+    if (partition === undefined && !mayBeElsewhere) return call
+    const refuse = (error: StoreError) => Effect.catch(permit(Effect.fail(error)), fail)
+    return Effect.gen({ self: this }, function* () {
+      const refusal = yield* Effect.catch(this.refusalOf(member, isMutation), refuse)
+      // A refusal is only about the caller's program, so an end user gets its text.
+      if (refusal !== undefined) return yield* Effect.andThen(Effect.catch(permit(Effect.void), fail), refusal)
+      if (partition === undefined) return yield* call
+      const services = yield* Effect.catch(Effect.tap(partitionOf(partition, input), this.openAudit), refuse)
+      return yield* Effect.provideContext(call, Context.add(services, OwnStore, yield* Store))
+    })
+  }
+
+  /** Returns why a call can't run, if there is a reason. */
+  private refusalOf(member: Member, isMutation: boolean): Effect.Effect<StoreError | undefined, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { byUser } = this
+      const partition = this.partitions.get(member)
+      const { engine } = yield* Store
+      if (partition !== undefined && (yield* Fences).some((fence) => fence.engine === engine)) return underLock(member)
+      if (!isMutation) return undefined
+      const key = byUser && (yield* unlessVisitor(byUser.by))
+      if (partition === undefined) return key === undefined ? undefined : elsewhere(member, byUser!)
+      if (!Effect.isEffect(partition.by)) return byPayload(member)
+      // Compare keys instead of partitions. Otherwise the call would work for those users whose two keys happen to meet.
+      const isSame = String(yield* partition.by) === String(key) && partition.of.key === byUser!.of.key
+      return isSame ? undefined : elsewhere(member, byUser!)
+    })
+  }
+
+  /** Opens the audit log of a partition at its first call. Calls that race may each open it, which does no harm. */
+  private readonly openAudit = (services: Context.Context<Store>): Effect.Effect<void, StoreError> => {
+    const store = Context.get(services, Store)
+    if (store.engine.audit !== undefined || !Context.get(this.context, IsAudited)) return Effect.void
+    const context = this.context.pipe(Context.add(Store, store), Context.add(IsAudited, false))
+    return Effect.map(Effect.setContext(openAudit, context), (schemaNumber) => auditTransactions(store, schemaNumber))
+  }
+}
+
+const unlessVisitor = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
+  Effect.catchIf(
+    self,
+    ({ reason }) => reason._tag === "Unauthenticated",
+    () => Effect.undefined
+  )
+
+const underLock = ({ name }: Member) =>
+  invalidInput(
+    `${JSON.stringify(name)} runs in a partition, which can't check a lock that the client holds in the server's store. Nothing was changed. Call it outside withLock. If it needs the lock, take that by acquire, send its token, and let the function refuse a lower token than the last one`
+  )
+
+const byPayload = ({ name }: Member) =>
+  invalidInput(
+    `The partition of ${JSON.stringify(name)} depends on its payload, so it can't keep the order of a page's mutations. Nothing was changed. Call it without mutate, or make its \`by\` an Effect of the user alone`
+  )
+
+const elsewhere = ({ name }: Member, byUser: ByUser) =>
+  invalidInput(
+    `${JSON.stringify(name)} can't be a mutation: a page's mutations run in one store, here the user's partition of ${JSON.stringify(byUser.name)}. Nothing was changed. Call it without mutate, or make it a function with the same \`partition\`. If ${JSON.stringify(byUser.name)} is no mutation, you can instead make its \`by\` a function`
+  )

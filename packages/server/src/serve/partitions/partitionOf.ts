@@ -1,0 +1,36 @@
+/** Finds the partition of a call, by the option `partition` of its function or query. */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { StoreKey } from "@weft/domain/extension"
+import { indexOf } from "@weft/domain/Partitions"
+import type { Store } from "@weft/domain/Store"
+import { StoreError } from "@weft/domain/StoreError"
+import type { Partition } from "../../collections/serverFunction.ts"
+
+/** Returns the store of a call's partition, and the services of its Layer. */
+export const partitionOf = <P>(
+  { by, of }: Partition<P>,
+  payload: P
+): Effect.Effect<Context.Context<Store>, StoreError, any> =>
+  Effect.gen(function* () {
+    const given = Effect.isEffect(by) ? by : by(payload)
+    const key = Effect.isEffect(given) ? yield* given : given
+    // `indexOf` throws only `StoreError`.
+    const index = yield* Effect.try({ try: () => indexOf(key, of.count), catch: (error) => error as StoreError })
+    // A client has no Schema for the other errors of a partition's backend or Layer.
+    return yield* Effect.catch((yield* of).servicesAt(index), (error) => (StoreError.is(error) ? error : Effect.die(error)))
+  })
+
+/** Makes a function or a query run in its partition, if it has one. Throws `RangeError` if it also has a named store. */
+export const inPartition = <P, A, E>(
+  name: string,
+  { partition, store }: { readonly partition?: Partition<P> | undefined; readonly store?: StoreKey<any> | undefined },
+  call: (payload: P) => Effect.Effect<A, E, any>
+): ((payload: P) => Effect.Effect<A, E | StoreError, any>) => {
+  if (partition === undefined) return call
+  if (store !== undefined)
+    throw new RangeError(`${JSON.stringify(name)} has the options \`partition\` and \`store\`. Leave out \`store\``)
+  return (payload) =>
+    Effect.flatMap(partitionOf(partition, payload), (services) => Effect.provideContext(call(payload), services))
+}
+
