@@ -102,6 +102,8 @@ export const bank = {
     partition: byUser,
     run: () => Effect.flatMap(me, (user) => Effect.flatMap(balanceOf(user), (balance) => add(user, balance)))
   }),
+  myPayment: ServerFunction.make("myPayment", { ...ofAccount, partition: byAccount, run: () => Branch }),
+  myVisit: ServerFunction.make("myVisit", { payload: {}, success: Schema.Int, run: () => visits.addAndGet(1) }),
   myOther: ServerFunction.make("myOther", {
     payload: {},
     success: Schema.Int,
