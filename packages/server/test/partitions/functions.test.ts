@@ -13,7 +13,7 @@ import { run } from "../support/served.ts"
 import { balances, Bank, bank, credits, nameIn, remote, TooMuch, world } from "./world.ts"
 
 const [ada, bob] = [nameIn(1), nameIn(2)]
-const tokens = { admin: Redacted.make("administrator"), users: { shop: Redacted.make("s") } }
+const tokens = { token: Redacted.make("administrator"), users: { shop: Redacted.make("s") } }
 
 describe("a function with a partition", () => {
   it("commits there with its outcome, and a call that fails changes nothing", () =>
@@ -93,7 +93,7 @@ describe("a function with a partition", () => {
         yield* local(grant)
         for (const account of [nameIn(0), ada, bob]) expect(yield* deposit(account)).toBe(1)
         expect(yield* use(remote.balance({ account: bob }))).toBe(1)
-        const logs = yield* local(Bank.all(Rights.audit.values()))
+        const logs = yield* local(Bank.all(Rights.audit.values({ limit: 100 })))
         const users = logs.map((log) => log.flatMap(({ collections, user }) => (collections.includes("balances") ? [user] : [])))
         expect(users).toEqual([["shop"], ["shop"], ["shop"], []])
       })
@@ -109,7 +109,7 @@ describe("a function with a partition", () => {
           const lock = remote.locks.write("/bank")
           expect((yield* reasonOf(use(lock.withLock(deposit)))).message).toContain("Call it outside withLock")
           expect(yield* stored(account)).toBe(0)
-          expect(yield* use(Effect.scoped(Effect.andThen(lock.acquire, deposit)))).toBe(1)
+          expect(yield* use(Effect.scoped(Effect.andThen(lock.scoped, deposit)))).toBe(1)
           for (const what of ["rights", "disconnect", "job"] as const) {
             const { message } = yield* reasonOf(use(remote.onOwnStore({ account, what })))
             expect(message).toContain("needs the server's own store")
@@ -119,7 +119,7 @@ describe("a function with a partition", () => {
     ))
 
   it("can't also have a named store", () => {
-    const options = { payload: {}, success: Schema.Void, run: () => Effect.void, store: Store.named("other") }
+    const options = { payload: {}, success: Schema.Void, run: () => Effect.void, store: Store }
     const partition = { of: Bank, by: () => 1 }
     expect(() => ServerFunction.make("both", { ...options, partition })).toThrow("Leave out `store`")
   })
