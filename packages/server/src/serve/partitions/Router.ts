@@ -117,7 +117,7 @@ const unlessVisitor = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
 
 const underLock = ({ name }: Member) =>
   invalidInput(
-    `${JSON.stringify(name)} runs in a partition, which can't check a lock that the client holds in the server's store. Nothing was changed. Call it outside withLock. If it needs the lock, hold that by `scoped`, send its token, and let the function refuse a lower token than the last one`
+    `${JSON.stringify(name)} runs in a partition, which can't check a lock that the client holds in the server's store. Nothing was changed. Call it outside withLock. If it needs the lock, hold that by \`scoped\`, send its token, and let the function refuse a lower token than the last one`
   )
 
 const byPayload = ({ name }: Member) =>
