@@ -31,7 +31,11 @@ const Credit = Schema.Struct({ to: Schema.String, amount: Schema.Int, address: S
 /** A credit with an address opens its account. */
 export const credits = DJobs.make("credits", { value: Credit })
 
-const balanceOf = (account: string) => Effect.map(balances.get(account), Option.getOrElse(() => 0))
+const balanceOf = (account: string) =>
+  Effect.map(
+    balances.get(account),
+    Option.getOrElse(() => 0)
+  )
 
 const receive = Tx.fn("receive")(function* ({ address, amount, to }: typeof Credit.Type, run: DJobs.Run) {
   if (address !== undefined) yield* accounts.set(to, address)
@@ -66,7 +70,9 @@ export const inOneStore = (url: string) => {
   })
   const store = Store.layer(Backends.layer(url))
   const serve = (port: number, onReady: Effect.Effect<unknown>) =>
-    Effect.andThen(onReady, credits.worker(receive, { concurrency })).pipe(Effect.provide(Layer.provideMerge(StoreServer.layerWith(functions, { port, ...patient }), store)))
+    Effect.andThen(onReady, credits.worker(receive, { concurrency })).pipe(
+      Effect.provide(Layer.provideMerge(StoreServer.layerWith(functions, { port, ...patient }), store))
+    )
   return { serve, store }
 }
 
@@ -77,12 +83,23 @@ export const inPartitions = (urls: ReadonlyArray<string>) => {
   }) {}
   const send = (credit: typeof Credit.Type) => Bank.send(credits, credit.to, credit)
   const functions = Api.implement(api, {
-    signUp: ServerFunction.make("signUp", { ...api.signUp.options, partition: { of: Bank, by: ({ address }) => address }, run: signUp(send) }),
-    transfer: ServerFunction.make("transfer", { ...api.transfer.options, partition: { of: Bank, by: ({ from }) => from }, run: transfer(send) })
+    signUp: ServerFunction.make("signUp", {
+      ...api.signUp.options,
+      partition: { of: Bank, by: ({ address }) => address },
+      run: signUp(send)
+    }),
+    transfer: ServerFunction.make("transfer", {
+      ...api.transfer.options,
+      partition: { of: Bank, by: ({ from }) => from },
+      run: transfer(send)
+    })
   })
   const serve = (port: number, onReady: Effect.Effect<unknown>) => {
     const server = Layer.provide(StoreServer.layerWith(functions, { port, ...patient }), Bank.at(0))
-    return Effect.provide(Effect.andThen(onReady, Bank.worker(credits, receive, { concurrency })), Layer.provideMerge(server, Bank.layer))
+    return Effect.provide(
+      Effect.andThen(onReady, Bank.worker(credits, receive, { concurrency })),
+      Layer.provideMerge(server, Bank.layer)
+    )
   }
   return { Bank, serve }
 }

@@ -39,7 +39,10 @@ class Ledger {
 /** Returns whether the bank has accepted a call. Repeats a call only after an error which says that it had no effect. */
 const isAccepted = <R>(call: Effect.Effect<void, { readonly _tag: "Refused" } | StoreError, R>) =>
   call.pipe(
-    Effect.retry({ while: (error) => StoreError.is(error) && error.isRetryable && !error.mayHaveTakenEffect, schedule: Schedule.spaced(50) }),
+    Effect.retry({
+      while: (error) => StoreError.is(error) && error.isRetryable && !error.mayHaveTakenEffect,
+      schedule: Schedule.spaced(50)
+    }),
     Effect.as(true),
     Effect.catchTag("Refused", () => Effect.succeed(false))
   )
@@ -90,7 +93,10 @@ const doBusiness = Effect.fnUntraced(function* <E, R>(
     }
   })
   const client = (order: ReadonlyArray<string>) =>
-    Effect.provide(Effect.replicateEffect(caller, 4, { concurrency: 4 }), Client.layer(api, order, { timeout: maxMillis }))
+    Effect.provide(
+      Effect.replicateEffect(caller, 4, { concurrency: 4 }),
+      Client.layer(api, order, { timeout: maxMillis })
+    )
   const someCalls = Effect.suspend(() => {
     const goal = ledger.calls + 100
     return until(() => ledger.calls >= goal)
@@ -133,46 +139,56 @@ const audit = Effect.fnUntraced(function* <E, R>(ofStores: Effect.Effect<Readonl
   const found = yield* joined
   assert.strictEqual(found.total, gift * found.claims.length)
   assert.strictEqual(new Set(found.accounts.map(([, address]) => address)).size, found.accounts.length)
-  assert.sameDeepMembers(found.accounts.map(([account, address]) => [address, account]), found.claims.map((claim) => [...claim]))
+  assert.sameDeepMembers(
+    found.accounts.map(([account, address]) => [address, account]),
+    found.claims.map((claim) => [...claim])
+  )
   return found
 })
 
-const grow = Effect.fnUntraced(function* (urlOf: (namespace: string, index: number) => string) {
-  const ledger = new Ledger()
-  const agrees = <E, R>(ofStores: Effect.Effect<ReadonlyArray<Books>, E, R>) =>
-    Effect.map(audit(ofStores), (found) => {
-      assert.deepStrictEqual(new Map(found.claims), ledger.claims)
-      assert.deepStrictEqual(new Map(found.balances), ledger.balances)
-    })
-  const urlsOf = (name: string, length: number) => Array.from({ length }, (_, i) => urlOf(`${name}-${i}`, i))
-  const [one, eight, sixteen] = [urlsOf("one", 1), urlsOf("eight", 8), urlsOf("sixteen", 16)]
-  const [Eight, Sixteen] = [inPartitions(eight).Bank, inPartitions(sixteen).Bank]
-  const copied = { collections: [claims, accounts, balances], leave: ["credits", "weft.calls", "weft.pipelines"] }
+const grow = Effect.fnUntraced(
+  function* (urlOf: (namespace: string, index: number) => string) {
+    const ledger = new Ledger()
+    const agrees = <E, R>(ofStores: Effect.Effect<ReadonlyArray<Books>, E, R>) =>
+      Effect.map(audit(ofStores), (found) => {
+        assert.deepStrictEqual(new Map(found.claims), ledger.claims)
+        assert.deepStrictEqual(new Map(found.balances), ledger.balances)
+      })
+    const urlsOf = (name: string, length: number) => Array.from({ length }, (_, i) => urlOf(`${name}-${i}`, i))
+    const [one, eight, sixteen] = [urlsOf("one", 1), urlsOf("eight", 8), urlsOf("sixteen", 16)]
+    const [Eight, Sixteen] = [inPartitions(eight).Bank, inPartitions(sixteen).Bank]
+    const copied = { collections: [claims, accounts, balances], leave: ["credits", "weft.calls", "weft.pipelines"] }
 
-  yield* Effect.scoped(
-    Effect.andThen(doBusiness(ledger, one, Effect.void), Effect.provide(agrees(Effect.all([books])), inOneStore(one[0]!).store))
-  )
-  yield* Eight.copyFrom(Backends.layer(one[0]!), copied)
-  yield* Effect.scoped(
-    Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
-  )
-  yield* Sixteen.copyFrom(Eight, copied)
-  const backup = path.join(yield* directory, "backup")
-  const claimsBefore = ledger.claims.size
-  yield* Effect.scoped(
-    Effect.andThen(
-      doBusiness(ledger, sixteen, Sixteen.backup(backup, { maxPause: maxMillis })),
-      Effect.provide(agrees(Sixteen.all(books)), Sixteen.layer)
+    yield* Effect.scoped(
+      Effect.andThen(
+        doBusiness(ledger, one, Effect.void),
+        Effect.provide(agrees(Effect.all([books])), inOneStore(one[0]!).store)
+      )
     )
-  )
+    yield* Eight.copyFrom(Backends.layer(one[0]!), copied)
+    yield* Effect.scoped(
+      Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
+    )
+    yield* Sixteen.copyFrom(Eight, copied)
+    const backup = path.join(yield* directory, "backup")
+    const claimsBefore = ledger.claims.size
+    yield* Effect.scoped(
+      Effect.andThen(
+        doBusiness(ledger, sixteen, Sixteen.backup(backup, { maxPause: maxMillis })),
+        Effect.provide(agrees(Sixteen.all(books)), Sixteen.layer)
+      )
+    )
 
-  yield* Sixteen.restore(backup, { replace: true })
-  yield* serve(yield* Effect.promise(freePort), sixteen)
-  const restored = yield* Effect.provide(audit(Sixteen.all(books)), Sixteen.layer)
-  assert.isAbove(restored.claims.length, claimsBefore)
-  assert.isBelow(restored.claims.length, ledger.claims.size)
-  for (const [address, account] of restored.claims) assert.strictEqual(ledger.claims.get(address), account)
-}, Effect.provide(NodeFileSystem.layer), Random.withSeed("growth"))
+    yield* Sixteen.restore(backup, { replace: true })
+    yield* serve(yield* Effect.promise(freePort), sixteen)
+    const restored = yield* Effect.provide(audit(Sixteen.all(books)), Sixteen.layer)
+    assert.isAbove(restored.claims.length, claimsBefore)
+    assert.isBelow(restored.claims.length, ledger.claims.size)
+    for (const [address, account] of restored.claims) assert.strictEqual(ledger.claims.get(address), account)
+  },
+  Effect.provide(NodeFileSystem.layer),
+  Random.withSeed("growth")
+)
 
 const started = <S extends { readonly remove: () => Promise<void> }>(start: () => Promise<S>) =>
   Effect.acquireRelease(Effect.promise(start), (server) => Effect.promise(() => server.remove()))
@@ -182,10 +198,21 @@ const title = "a bank that grows keeps its total and its unique addresses, also 
 withRedis("on a Redis Cluster", () => {
   // A stalled machine must not make a node count as failed.
   const cluster = started(() => startCluster(3, 0, { "cluster-node-timeout": 60_000 }))
-  it.live(title, () => Effect.flatMap(cluster, ({ url }) => grow((namespace) => `${url}?namespace=${namespace}`)), maxMillis)
+  it.live(
+    title,
+    () => Effect.flatMap(cluster, ({ url }) => grow((namespace) => `${url}?namespace=${namespace}`)),
+    maxMillis
+  )
 })
 
 withPostgres("on two PostgreSQL servers", () => {
-  const servers = Effect.replicateEffect(started(() => startPostgres()), 2)
-  it.live(title, () => Effect.flatMap(servers, (all) => grow((namespace, index) => `${all[index % 2]!.url}?namespace=${namespace}`)), maxMillis)
+  const servers = Effect.replicateEffect(
+    started(() => startPostgres()),
+    2
+  )
+  it.live(
+    title,
+    () => Effect.flatMap(servers, (all) => grow((namespace, index) => `${all[index % 2]!.url}?namespace=${namespace}`)),
+    maxMillis
+  )
 })

@@ -5,4 +5,9 @@ import { inOneStore, inPartitions } from "./bank.ts"
 const [port, ...urls] = process.argv.slice(2)
 process.on("disconnect", () => process.exit())
 const { serve } = urls.length === 1 ? inOneStore(urls[0]!) : inPartitions(urls)
-await Effect.runPromise(serve(Number(port), Effect.sync(() => process.send!("ready"))))
+await Effect.runPromise(
+  serve(
+    Number(port),
+    Effect.sync(() => process.send!("ready"))
+  )
+)

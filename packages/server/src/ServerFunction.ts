@@ -93,7 +93,12 @@ export const make = <
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
     readonly rememberKeysFor?: Duration.Input | undefined
   }
-): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"] | BoundErrors<Retry, Timeout>, Needs<R, Id, Set, Provided>> => {
+): ServerFunction<
+  Schema.Struct.Type<F>,
+  S["Type"],
+  ES["Type"] | BoundErrors<Retry, Timeout>,
+  Needs<R, Id, Set, Provided>
+> => {
   checkFeatures("ServerFunction.make", others, [])
   const store: StoreKey<any> = given ?? Store
   const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
@@ -106,7 +111,9 @@ export const make = <
   const limited = timeout === undefined ? bodyLimit(name, store) : identity
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
     Tx.transactWith(limited(asFunction(() => run(input))), options)
-  return Object.assign(inPartition(name, { partition, store: given }, call), { "~serverFunction": { name, store, payload, success, error, keyMillis, partition } })
+  return Object.assign(inPartition(name, { partition, store: given }, call), {
+    "~serverFunction": { name, store, payload, success, error, keyMillis, partition }
+  })
 }
 
 /**

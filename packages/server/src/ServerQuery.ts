@@ -115,9 +115,22 @@ export const make = <
   const live: typeof results =
     partition === undefined
       ? results
-      : (input) => Stream.unwrap(Effect.map(partitionOf(partition, input), (services) => Stream.provideContext(results(input), services)))
+      : (input) =>
+          Stream.unwrap(
+            Effect.map(partitionOf(partition, input), (services) => Stream.provideContext(results(input), services))
+          )
   return Object.assign(inPartition(name, options, call), {
     live,
-    "~serverQuery": { name, store, payload, success, error, body, authorize, lifetimeMillis, partitionOf: partition && ((input: Input) => partitionOf(partition, input)) }
+    "~serverQuery": {
+      name,
+      store,
+      payload,
+      success,
+      error,
+      body,
+      authorize,
+      lifetimeMillis,
+      partitionOf: partition && ((input: Input) => partitionOf(partition, input))
+    }
   })
 }

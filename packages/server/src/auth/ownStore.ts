@@ -8,7 +8,9 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { rights } from "./Rights.ts"
 
 /** The server's own store, while a server runs this fiber's function in a partition. */
-export const OwnStore = Context.Reference<StoreShape | undefined>("@weft/server/OwnStore", { defaultValue: () => undefined })
+export const OwnStore = Context.Reference<StoreShape | undefined>("@weft/server/OwnStore", {
+  defaultValue: () => undefined
+})
 
 /** Fails in every partition, also in one that is the server's `Store`. Otherwise the call would work for some keys only. */
 export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
@@ -24,5 +26,7 @@ const { items } = Description.of(rights)!.base
 
 /** Ends the body of a function in a partition. Servers read no rights there, so a change of them would have no effect. */
 export const refuseRights: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
-  attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items)) ? onlyOnOwnStore("Rights.rights") : Effect.void
+  attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items))
+    ? onlyOnOwnStore("Rights.rights")
+    : Effect.void
 )

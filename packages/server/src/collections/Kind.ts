@@ -221,7 +221,9 @@ export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" |
   /** The query's option `lifetime`, in milliseconds. `body` and `authorize` already enforce it. */
   readonly lifetimeMillis?: number | undefined
   /** Returns the store and the services with which the query runs, or `undefined` for those of the server. */
-  readonly partitionOf?: ((payload: P) => Effect.Effect<Context.Context<Store> | undefined, StoreError, any>) | undefined
+  readonly partitionOf?:
+    | ((payload: P) => Effect.Effect<Context.Context<Store> | undefined, StoreError, any>)
+    | undefined
   /** Fails unless the caller may have the result of `body` at the same version. */
   readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
 }

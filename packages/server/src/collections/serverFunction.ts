@@ -87,7 +87,10 @@ export interface Declaration {
 /** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
 export interface ServerFunction<in out P, out A, out E, out R> {
   (payload: P): Effect.Effect<A, E | StoreError, R>
-  readonly "~serverFunction": Declaration & { readonly keyMillis: number; readonly partition?: Partition<P> | undefined }
+  readonly "~serverFunction": Declaration & {
+    readonly keyMillis: number
+    readonly partition?: Partition<P> | undefined
+  }
 }
 
 /** Options of one call of a function by a client. */

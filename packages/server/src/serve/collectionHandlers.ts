@@ -265,7 +265,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const sequenced = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
     const handled = others.live.reporting(request, sequenced)
     const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
-    const routed = writes(mode) ? router.route(member, call, operation.keyOf ? payload.args : payload, failInFunction, discreet) : discreet
+    const routed = writes(mode)
+      ? router.route(member, call, operation.keyOf ? payload.args : payload, failInFunction, discreet)
+      : discreet
     const reported = isUpkeep === true ? routed : reportingDefects(label, routed)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })

@@ -94,10 +94,13 @@ describe("a function with a partition", () => {
         for (const account of [nameIn(0), ada, bob]) expect(yield* deposit(account)).toBe(1)
         expect(yield* use(remote.balance({ account: bob }))).toBe(1)
         const logs = yield* local(Bank.all(Rights.audit.values({ limit: 100 })))
-        const users = logs.map((log) => log.flatMap(({ collections, user }) => (collections.includes("balances") ? [user] : [])))
+        const users = logs.map((log) =>
+          log.flatMap(({ collections, user }) => (collections.includes("balances") ? [user] : []))
+        )
         expect(users).toEqual([["shop"], ["shop"], ["shop"], []])
       })
-    ))
+    )
+  )
 
   it("refuses a lock of its client, and what needs the server's store, in every partition", () =>
     run(

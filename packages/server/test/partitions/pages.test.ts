@@ -14,7 +14,10 @@ const pagesOf = Effect.fnUntraced(function* (isOwnStoreApart = false) {
   const page = Effect.fnUntraced(function* (user: string, queries: ReadonlyArray<Live.LiveQuery<unknown, unknown>>) {
     const connection = yield* client({ credentials: sign(user) }, "ws")
     const live = yield* connection.use(Live.client)
-    const shown = () => queries.map((query) => live.snapshot().get(query)).map((exit) => (exit && Exit.isSuccess(exit) ? exit.value : exit))
+    const shown = () =>
+      queries
+        .map((query) => live.snapshot().get(query))
+        .map((exit) => (exit && Exit.isSuccess(exit) ? exit.value : exit))
     for (const query of queries) live.subscribe(query)
     yield* until(() => !shown().includes(undefined))
     return { ...connection, live, shown }
@@ -31,7 +34,10 @@ describe("live queries in partitions", () => {
         for (let i = 0; i < 50; i++) yield* local(bank.deposit({ account: ada, amount: 1 }))
         const { failOver, use } = yield* client()
         const live = yield* use(Live.client)
-        const queries = [...[ada, bob, nameIn(0)].map((account) => remote.balance.with({ account })), remote.visited.with({})]
+        const queries = [
+          ...[ada, bob, nameIn(0)].map((account) => remote.balance.with({ account })),
+          remote.visited.with({})
+        ]
         const shown = () => queries.map((query) => live.snapshot().get(query))
         for (const query of queries) live.subscribe(query)
         for (const n of [1, 2, 3]) {
@@ -45,7 +51,8 @@ describe("live queries in partitions", () => {
         yield* until(() => Equal.equals(shown()[1], Exit.succeed(4)))
         expect(yield* local(Stream.runCollect(Stream.take(bank.balance.live({ account: bob }), 1)))).toEqual([4])
       })
-    ))
+    )
+  )
 
   it("share a run among the users of one partition, and with no other", () =>
     run(
@@ -67,18 +74,33 @@ describe("mutations in the user's partition", () => {
     run(
       Effect.gen(function* () {
         const { page, stored } = yield* pagesOf(true)
-        const { failOver, live, loseResponses, shown, use } = yield* page(ada, [remote.myBalance.with({}), remote.visited.with({})])
+        const { failOver, live, loseResponses, shown, use } = yield* page(ada, [
+          remote.myBalance.with({}),
+          remote.visited.with({})
+        ])
         const atEnd: Array<unknown> = []
         const mutate = (call: ReturnType<typeof remote.myDouble>) =>
-          Effect.forkChild(Effect.exit(use(live.mutate(call, () => atEnd.push(shown()[0])))), { startImmediately: true })
+          Effect.forkChild(Effect.exit(use(live.mutate(call, () => atEnd.push(shown()[0])))), {
+            startImmediately: true
+          })
         yield* Fiber.join(yield* mutate(remote.myDeposit({ amount: 1 })))
         yield* loseResponses
-        const calls = [remote.myDouble({}), remote.myDeposit({ amount: 500 }), remote.myDeposit({ amount: 3 }), remote.myDouble({})]
+        const calls = [
+          remote.myDouble({}),
+          remote.myDeposit({ amount: 500 }),
+          remote.myDeposit({ amount: 3 }),
+          remote.myDouble({})
+        ]
         const fibers = yield* Effect.forEach(calls, mutate)
         yield* until(stored(ada), (balance) => balance === 10)
         yield* failOver
         const exits = yield* Fiber.joinAll(fibers)
-        expect(exits.map((exit) => (Exit.isSuccess(exit) ? exit.value : Cause.squash(exit.cause)))).toEqual([2, expect.any(TooMuch), 5, 10])
+        expect(exits.map((exit) => (Exit.isSuccess(exit) ? exit.value : Cause.squash(exit.cause)))).toEqual([
+          2,
+          expect.any(TooMuch),
+          5,
+          10
+        ])
         expect(atEnd).toEqual([1, 10, 10, 10, 10])
         expect(yield* stored(ada)).toBe(10)
       })
@@ -117,5 +139,6 @@ describe("mutations in the user's partition", () => {
         }
         expect(shown()).toEqual([3])
       })
-    ))
+    )
+  )
 })

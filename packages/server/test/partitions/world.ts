@@ -23,7 +23,11 @@ class Branch extends Context.Service<Branch, number>()("Branch") {}
 
 export class Bank extends Partitions.Service<Bank>()("Bank", {
   count,
-  backend: (index) => Layer.effect(Backend, Effect.map(Backends, (all) => all[index]!)),
+  backend: (index) =>
+    Layer.effect(
+      Backend,
+      Effect.map(Backends, (all) => all[index]!)
+    ),
   layer: (index) => Layer.succeed(Branch, index)
 }) {}
 
@@ -35,7 +39,11 @@ export class TooMuch extends Schema.TaggedError<TooMuch>()("TooMuch", {}) {}
 
 export const balances = DMap.make("balances", { key: Schema.String, value: Schema.Int, partitionBy: (key) => key })
 export const credits = DJobs.make("credits", { value: Schema.String })
-export const balanceOf = (account: string) => Effect.map(balances.get(account), Option.getOrElse(() => 0))
+export const balanceOf = (account: string) =>
+  Effect.map(
+    balances.get(account),
+    Option.getOrElse(() => 0)
+  )
 
 const add = Effect.fnUntraced(function* (account: string, amount: number) {
   const balance = (yield* balanceOf(account)) + amount
@@ -86,7 +94,11 @@ export const bank = {
         job: ServerFunction.completeJob(credits, { id: { series: "a", sequence: 1 }, job: "b", session: "c" })
       })[what]
   }),
-  balance: ServerQuery.make("balance", { ...ofAccount, partition: byAccount, run: ({ account }) => balanceOf(account) }),
+  balance: ServerQuery.make("balance", {
+    ...ofAccount,
+    partition: byAccount,
+    run: ({ account }) => balanceOf(account)
+  }),
   visited: ServerQuery.make("visited", { payload: {}, success: Schema.Int, run: () => visits.get }),
   myDeposit: ServerFunction.make("myDeposit", {
     payload: { amount: Schema.Int },
@@ -121,7 +133,11 @@ export const bank = {
     success: Schema.Tuple([Schema.Int, Schema.Int]),
     partition: byUser,
     authorize: () => Effect.map(Effect.flatMap(me, balanceOf), (balance) => balance >= 0),
-    run: () => Effect.andThen(Effect.sync(() => runs.myBranch++), Effect.all([Branch, balances.size]))
+    run: () =>
+      Effect.andThen(
+        Effect.sync(() => runs.myBranch++),
+        Effect.all([Branch, balances.size])
+      )
   })
 }
 

@@ -113,7 +113,10 @@ const tooManyWait = () =>
   )
 
 /** The live query by which a page learns which of its mutations a snapshot includes. */
-export const progressQuery = (store: StoreKey<any>, partitionOf: QueryBody<unknown, never, never>["partitionOf"]): QueryBody<any, Progress, never> => ({
+export const progressQuery = (
+  store: StoreKey<any>,
+  partitionOf: QueryBody<unknown, never, never>["partitionOf"]
+): QueryBody<any, Progress, never> => ({
   name: `${reserved}mutations`,
   partitionOf,
   payload: { pipeline: Name },

@@ -140,7 +140,11 @@ export class LiveQueries {
       if (query !== undefined)
         this.served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
-      const query = new ServedQuery(progressTag(store.key), progressQuery(store, store.key === Store.key ? () => partitionOfMutations : undefined), hasEndUsers)
+      const query = new ServedQuery(
+        progressTag(store.key),
+        progressQuery(store, store.key === Store.key ? () => partitionOfMutations : undefined),
+        hasEndUsers
+      )
       this.served.set(progressTag(store.key), { query, store: store.key })
       this.ofProgress.add(query)
     }
@@ -244,7 +248,12 @@ export class LiveQueries {
         const key = isAlone ? `${number} ${placed}` : placed
         const query =
           this.queries.get(key) ??
-          new SharedQuery(key, served, run, { ...common, partition, context: partition === undefined ? context : Context.add(context, store, partition), personal: isAlone ? own : undefined })
+          new SharedQuery(key, served, run, {
+            ...common,
+            partition,
+            context: partition === undefined ? context : Context.add(context, store, partition),
+            personal: isAlone ? own : undefined
+          })
         this.queries.set(key, query)
         query.followers.add(follower)
         query.forgetIfInDoubt()

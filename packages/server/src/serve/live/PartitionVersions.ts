@@ -30,7 +30,11 @@ export class PartitionVersions {
   }
 
   /** As `agree`. `minVersion` is a version of the server's store. */
-  *agree(queries: ReadonlySet<SharedQuery>, minVersion: number, stores: Stores): Effect.fn.Return<Agreement, StoreError> {
+  *agree(
+    queries: ReadonlySet<SharedQuery>,
+    minVersion: number,
+    stores: Stores
+  ): Effect.fn.Return<Agreement, StoreError> {
     const { isAfterOthers, last, needsPresent } = this
     this.needsPresent = this.isAfterOthers = false
     this.last = undefined

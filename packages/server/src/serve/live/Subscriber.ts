@@ -507,7 +507,8 @@ const withholdOlderResults = (
   if (progress === undefined) return
   if (!reportsCalls && progress.isCurrent && agreement.results.get(progress.query!)?.text?.equals(progress.text)) return
   for (const subscription of subscriptions)
-    if (subscription.text !== undefined || subscription.isKnown !== undefined) subscription.minVersion = subscription.versionIn(agreement)
+    if (subscription.text !== undefined || subscription.isKnown !== undefined)
+      subscription.minVersion = subscription.versionIn(agreement)
 }
 
 const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<SharedQuery> => {

@@ -45,7 +45,8 @@ export class Router {
   constructor(record: Readonly<Record<string, unknown>>, members: Plan["members"], context: Router["context"]) {
     this.context = context
     for (const [tag, member] of members) {
-      const partition = (record[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]?.partition
+      const partition = (record[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]
+        ?.partition
       if (partition === undefined) continue
       this.partitions.set(member, partition)
       if (Effect.isEffect(partition.by)) this.byUser ??= { name: member.name, of: partition.of, by: partition.by }
@@ -66,7 +67,13 @@ export class Router {
    * Runs a call that writes in its partition, or refuses it. `input` is the payload of a function, and `fail` redacts an
    * error. An error reveals the member's name, so the right is checked before each.
    */
-  route<E>(member: Member, { mutation, permit }: Routed, input: unknown, fail: Redact, call: Effect.Effect<unknown, E, any>) {
+  route<E>(
+    member: Member,
+    { mutation, permit }: Routed,
+    input: unknown,
+    fail: Redact,
+    call: Effect.Effect<unknown, E, any>
+  ) {
     const partition = this.partitions.get(member)
     const isMutation = mutation !== undefined
     const mayBeElsewhere = isMutation && this.byUser !== undefined && member.store?.key === Store.key

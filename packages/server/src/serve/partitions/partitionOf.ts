@@ -18,7 +18,9 @@ export const partitionOf = <P>(
     // `indexOf` throws only `StoreError`.
     const index = yield* Effect.try({ try: () => indexOf(key, of.count), catch: (error) => error as StoreError })
     // A client has no Schema for the other errors of a partition's backend or Layer.
-    return yield* Effect.catch((yield* of).servicesAt(index), (error) => (StoreError.is(error) ? error : Effect.die(error)))
+    return yield* Effect.catch((yield* of).servicesAt(index), (error) =>
+      StoreError.is(error) ? error : Effect.die(error)
+    )
   })
 
 /** Makes a function or a query run in its partition, if it has one. Throws `RangeError` if it also has a named store. */
@@ -33,4 +35,3 @@ export const inPartition = <P, A, E>(
   return (payload) =>
     Effect.flatMap(partitionOf(partition, payload), (services) => Effect.provideContext(call(payload), services))
 }
-
