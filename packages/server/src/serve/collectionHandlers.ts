@@ -198,8 +198,8 @@ const wrapperOf = (
 
 /**
  * Returns the handler of one operation. From the outside in, a call passes: the guard with its limits, the check that
- * it has reached the right store, its session and locks, its partition, the reporting of errors, the order of its pipeline,
- * deduplication, and the check of its right.
+ * it has reached the right store, its session and locks, its partition, the reporting of errors, the order of its
+ * pipeline, deduplication, and the check of its right.
  */
 const handlerOf = (guard: Guards, others: Others, label: string, member: Member, operation: Operation) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
@@ -240,7 +240,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
-  return guard.call(label, target, (payload: any, request, permit) => {
+  return guard.call(label, target, (payload, request, permit) => {
     const { headers } = request
     // Calls in different partitions have no entry in common that could keep their order.
     const pipelined = isInPartition && !request.pipelined?.order.isMutation ? undefined : request.pipelined
@@ -265,9 +265,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const sequenced = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
     const handled = others.live.reporting(request, sequenced)
     const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
-    const routed = writes(mode)
-      ? router.route(member, call, operation.keyOf ? payload.args : payload, failInFunction, discreet)
-      : discreet
+    const routed = writes(mode) ? router.route(member, call, payload, failInFunction, discreet) : discreet
     const reported = isUpkeep === true ? routed : reportingDefects(label, routed)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })

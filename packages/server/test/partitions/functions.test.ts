@@ -1,16 +1,22 @@
 /** Functions that name their partition: one outcome, rights, the audit log, and what they refuse. */
-import { Clock, Effect, Fiber, Redacted, Schema } from "effect"
+import { Clock, Effect, Fiber, Layer, Redacted, Schema } from "effect"
+import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
-import { Store } from "@weft/domain"
+import { Partitions, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
 import * as Rights from "../../src/Rights.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
-import { hour, reasonOf, skippingClock } from "../support/endUsers.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { hour, portOf, reasonOf, skippingClock } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
-import { balances, Bank, bank, credits, nameIn, remote, TooMuch, world } from "./world.ts"
+import { balances, Bank, bank, count, credits, nameIn, remote, TooMuch, world } from "./world.ts"
 
 const [ada, bob] = [nameIn(1), nameIn(2)]
 const tokens = { token: Redacted.make("administrator"), users: { shop: Redacted.make("s") } }
@@ -48,6 +54,29 @@ describe("a function with a partition", () => {
       })
     ))
 
+  it("is not said to have changed nothing by a release that can't find its partition", () =>
+    run(
+      Effect.gen(function* () {
+        const deposit = ServerFunction.make("deposit", {
+          payload: { owner: Schema.String },
+          success: Schema.Int,
+          error: TooMuch,
+          partition: { of: Bank, by: ({ owner }) => owner },
+          run: () => Effect.succeed(0)
+        })
+        const { client, stored } = yield* world({}, false, { deposit })
+        const { failOver, loseResponses, use } = yield* client()
+        const call = use(remote.deposit({ account: ada, amount: 1 }))
+        yield* call
+        yield* loseResponses
+        const lost = yield* Effect.forkChild(reasonOf(call))
+        yield* until(stored(ada), (balance) => balance === 2)
+        yield* failOver
+        expect((yield* Fiber.join(lost))._tag).toBe("CommitUnknown")
+        expect((yield* reasonOf(call)).message).toContain("can't find the partition")
+      })
+    ))
+
   it("leaves no outcome in any partition after two hours", () =>
     run(
       Effect.gen(function* () {
@@ -79,6 +108,40 @@ describe("a function with a partition", () => {
         expect(yield* Fiber.join(rich)).toBe(3)
       })
     ))
+
+  it("starts a workflow of its partition's Layer", () => {
+    const Open = Workflow.make("Open", {
+      payload: { account: Schema.String },
+      idempotencyKey: ({ account }) => account
+    })
+    const workflow = Open.toLayer(({ account }) =>
+      Activity.make({ name: "open", execute: Effect.orDie(balances.set(account, 1)) })
+    )
+    class Shards extends Partitions.Service<Shards>()("Shards", {
+      count,
+      backend: () => MemoryBackend.layer(),
+      layer: Layer.provideMerge(workflow, WeftWorkflow.layer())
+    }) {}
+    const app = {
+      open: ServerFunction.make("open", {
+        payload: { account: Schema.String },
+        success: Schema.String,
+        partition: { of: Shards, by: ({ account }) => account },
+        run: (payload) => Open.execute(payload, { discard: true })
+      })
+    }
+    const server = Layer.provide(StoreServer.layerWith(app, { port: 0 }), Shards.at(0))
+    return run(
+      Effect.gen(function* () {
+        const client = Client.layer(app, `weft://127.0.0.1:${portOf(yield* Layer.build(server))}`)
+        yield* Effect.provide(
+          Effect.forEach([ada, bob], (account) => Collections.remote(app).open({ account })),
+          client
+        )
+        yield* until(Shards.all(balances.size), (sizes) => sizes.join() === "0,1,1,0")
+      }).pipe(Effect.provide(Shards.layer))
+    )
+  })
 
   it.each([true, false])("needs the right in the server's store, and is audited in its own (apart: %s)", (isApart) =>
     run(

@@ -54,6 +54,17 @@ describe("live queries in partitions", () => {
     )
   )
 
+  it("fail alone if their partition can't be found", () =>
+    run(
+      Effect.gen(function* () {
+        const { use } = yield* (yield* world()).client()
+        const first = (account: string) => use(Stream.runCollect(Stream.take(remote.faulty.live({ account }), 1)))
+        const all = [reasonOf(first("no JSON")), reasonOf(first("0.5")), first(JSON.stringify(bob))] as const
+        const [thrown, noKey, found] = yield* Effect.all(all, { concurrency: "unbounded" })
+        expect([thrown._tag, noKey._tag, found]).toEqual(["InvalidInput", "InvalidInput", [2]])
+      })
+    ))
+
   it("share a run among the users of one partition, and with no other", () =>
     run(
       Effect.gen(function* () {

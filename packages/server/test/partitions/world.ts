@@ -99,6 +99,11 @@ export const bank = {
     partition: byAccount,
     run: ({ account }) => balanceOf(account)
   }),
+  faulty: ServerQuery.make("faulty", {
+    ...ofAccount,
+    partition: { of: Bank, by: ({ account }) => JSON.parse(account) },
+    run: () => Branch
+  }),
   visited: ServerQuery.make("visited", { payload: {}, success: Schema.Int, run: () => visits.get }),
   myDeposit: ServerFunction.make("myDeposit", {
     payload: { amount: Schema.Int },
@@ -146,14 +151,18 @@ export const remote = Collections.remote(bank)
 /** With `isOwnStoreApart`, the servers' own store is no partition. Otherwise it is partition 0. */
 export const world = Effect.fnUntraced(function* (
   options: StoreServer.OptionsWithCollections = {},
-  isOwnStoreApart = false
+  isOwnStoreApart = false,
+  changedOnSecond: Partial<Record<keyof typeof bank, unknown>> = {}
 ) {
   const open = Effect.map(Layer.build(MemoryBackend.layer()), Context.get(Backend))
   const backends = yield* Effect.replicateEffect(open, count + 1)
   const own = isOwnStoreApart ? Store.layer(Layer.succeed(Backend, backends[count]!)) : Bank.at(0)
   const stores = Layer.provideMerge(own, Layer.provide(Bank.layer, Layer.succeed(Backends, backends)))
-  const server = Layer.provideMerge(StoreServer.layerWith(bank, { port: 0, ...patient, ...options }), stores)
-  const servers = yield* Effect.replicateEffect(Layer.build(Layer.fresh(server)), 2)
+  const servers = yield* Effect.forEach([bank, { ...bank, ...changedOnSecond } as typeof bank], (record) =>
+    Layer.build(
+      Layer.fresh(Layer.provideMerge(StoreServer.layerWith(record, { port: 0, ...patient, ...options }), stores))
+    )
+  )
   const client = Effect.fnUntraced(function* (given: Client.Options = {}, protocol = "weft") {
     let target = portOf(servers[0]!)
     const link = yield* proxy(() => target)

@@ -99,10 +99,7 @@ export const backup = Command.make(
     ...target,
     to: Argument.Path("file").pipe(Argument.withDescription("The new file. With --module, a directory")),
     module,
-    maxPause: duration(
-      "max-pause",
-      "With --module: the longest time for which sent jobs can't arrive. Default: 10 seconds"
-    ),
+    maxPause: duration("max-pause", "With --module: the longest time for which sent jobs can't arrive. Default: 10 seconds"),
     isCorrupted: toggle(
       "corrupted",
       "Saves what can still be read of a corrupt file store. No process may have it open"
@@ -128,9 +125,7 @@ export const backup = Command.make(
       Effect.scoped,
       Effect.tap((summaries) => printSummaries(json, to, summaries)),
       Effect.flatMap((summaries) =>
-        summaries.some(({ records }) => records > 0)
-          ? Effect.void
-          : Console.error(`The backup is empty. ${checkAddress}`)
+        summaries.some(({ records }) => records > 0) ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
       ),
       (self) => showFileError(self, () => "No backup was made"),
       Effect.catchIf(
@@ -178,9 +173,7 @@ export const restore = Command.make(
       const { size, type } = yield* (yield* FileSystem.FileSystem).stat(from)
       const isDirectory = type === "Directory"
       if (isDirectory !== Option.isSome(module))
-        return yield* refuse(
-          "The backup of all partitions is a directory, and needs --module. That of one store is a file. Nothing was changed."
-        )
+        return yield* refuse("The backup of all partitions is a directory, and needs --module. That of one store is a file. Nothing was changed.")
       const show = yield* showProgress(isDirectory ? undefined : Number(size))
       const optionsOf = (isInPlace: boolean) => ({
         replace,
@@ -194,9 +187,7 @@ export const restore = Command.make(
           isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true))
         )
       if (isCheck) return [yield* Backup.verify(Backup.fromFile(from), { onProgress: show })]
-      return [
-        yield* onTarget(options, replace, (isInPlace) => Backup.restore(Backup.fromFile(from), optionsOf(isInPlace)))
-      ]
+      return [yield* onTarget(options, replace, (isInPlace) => Backup.restore(Backup.fromFile(from), optionsOf(isInPlace)))]
     }).pipe(
       Effect.scoped,
       Effect.onInterrupt(() => (hasBegun ? Console.error(`${state()}.`) : Effect.void)),

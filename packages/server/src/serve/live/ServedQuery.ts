@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { readOnly } from "@weft/domain/internal"
 import type { StoreKey, StoreShape } from "@weft/domain/extension"
-import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
+import { invalidInput, isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -107,11 +107,17 @@ export class ServedQuery {
       })
       // The partition may depend on the user. The result does not for that reason, so the users of a partition share it.
       const services = Effect.suspend(() => this.query.partitionOf?.(input) ?? Effect.undefined)
-      return Effect.map(Effect.catch(services, this.failForCaller), (found) => ({
+      return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.noPartition), (found) => ({
         run: found === undefined ? ended : Effect.provideContext(ended, found),
         partition: found && Context.get(found, Store)
       }))
     })
+  }
+
+  /** As a defect, a fault in the option `partition` would end all queries of the client, again and again. */
+  private readonly noPartition = (defect: unknown): Effect.Effect<never, StoreError> => {
+    const message = `${this.label} can't find its partition because of a defect. It gives no result. The log of the server has more`
+    return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))
   }
 
   /**

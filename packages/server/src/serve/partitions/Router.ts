@@ -9,13 +9,14 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { Fences } from "@weft/domain/internal"
-import { invalidInput } from "@weft/domain/internal/errors"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { OwnStore } from "../../auth/ownStore.ts"
 import type { Permit } from "../../auth/permitted.ts"
 import { auditTransactions, IsAudited, openAudit } from "../../auth/withAuditLog.ts"
 import type { Member } from "../../collections/Kind.ts"
+import { refusalOf } from "../../collections/sentFields.ts"
 import type { Partition, ServerFunction } from "../../collections/serverFunction.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { partitionOf } from "./partitionOf.ts"
@@ -28,6 +29,8 @@ interface ByUser {
 }
 
 interface Routed {
+  /** A call with an idempotency key has the function's payload as `args`. */
+  readonly key: object | undefined
   readonly mutation: object | undefined
   readonly permit: Permit
 }
@@ -64,13 +67,13 @@ export class Router {
   )
 
   /**
-   * Runs a call that writes in its partition, or refuses it. `input` is the payload of a function, and `fail` redacts an
-   * error. An error reveals the member's name, so the right is checked before each.
+   * Runs a call that writes in its partition, or refuses it. `fail` redacts an error. An error reveals the member's
+   * name, so the right is checked before each.
    */
   route<E>(
     member: Member,
-    { mutation, permit }: Routed,
-    input: unknown,
+    { key, mutation, permit }: Routed,
+    payload: any,
     fail: Redact,
     call: Effect.Effect<unknown, E, any>
   ) {
@@ -80,22 +83,32 @@ export class Router {
     if (partition === undefined && !mayBeElsewhere) return call
     const refuse = (error: StoreError) => Effect.catch(permit(Effect.fail(error)), fail)
     return Effect.gen({ self: this }, function* () {
-      const refusal = yield* Effect.catch(this.refusalOf(member, isMutation), refuse)
+      const refusal = yield* Effect.catch(this.refusalOf(member, payload, isMutation), refuse)
       // A refusal is only about the caller's program, so an end user gets its text.
       if (refusal !== undefined) return yield* Effect.andThen(Effect.catch(permit(Effect.void), fail), refusal)
       if (partition === undefined) return yield* call
-      const services = yield* Effect.catch(Effect.tap(partitionOf(partition, input), this.openAudit), refuse)
+      const services = yield* Effect.catch(
+        Effect.tap(partitionOf(partition, key ? payload.args : payload), this.openAudit),
+        refuse
+      )
       return yield* Effect.provideContext(call, Context.add(services, OwnStore, yield* Store))
     })
   }
 
   /** Returns why a call can't run, if there is a reason. */
-  private refusalOf(member: Member, isMutation: boolean): Effect.Effect<StoreError | undefined, StoreError, any> {
+  private refusalOf(
+    member: Member,
+    payload: unknown,
+    isMutation: boolean
+  ): Effect.Effect<StoreError | undefined, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { byUser } = this
       const partition = this.partitions.get(member)
       const { engine } = yield* Store
       if (partition !== undefined && (yield* Fences).some((fence) => fence.engine === engine)) return underLock(member)
+      const isByPayload = partition !== undefined && !Effect.isEffect(partition.by)
+      const misfit = isByPayload ? refusalOf(member.name, payload) : undefined
+      if (misfit !== undefined) return withoutPartition(misfit)
       if (!isMutation) return undefined
       const key = byUser && (yield* unlessVisitor(byUser.by))
       if (partition === undefined) return key === undefined ? undefined : elsewhere(member, byUser!)
@@ -121,6 +134,13 @@ const unlessVisitor = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
     ({ reason }) => reason._tag === "Unauthenticated",
     () => Effect.undefined
   )
+
+/**
+ * A server of another release may have run an earlier copy, whose outcome this one can't find. `Outdated` would tell the
+ * client that nothing was changed. After a lost copy, it turns a denial into `CommitUnknown`.
+ */
+const withoutPartition = ({ reason }: StoreError) =>
+  denied(`The server can't find the partition of this call. ${reason.message}`)
 
 const underLock = ({ name }: Member) =>
   invalidInput(
