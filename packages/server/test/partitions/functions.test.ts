@@ -64,7 +64,7 @@ describe("a function with a partition", () => {
           partition: { of: Bank, by: ({ owner }) => owner },
           run: () => Effect.succeed(0)
         })
-        const { client, stored } = yield* world({}, false, { deposit })
+        const { client, stored } = yield* world({}, { changedOnSecond: { deposit } })
         const { failOver, loseResponses, use } = yield* client()
         const call = use(remote.deposit({ account: ada, amount: 1 }))
         yield* call
@@ -146,7 +146,7 @@ describe("a function with a partition", () => {
   it.each([true, false])("needs the right in the server's store, and is audited in its own (apart: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
-        const { client, local } = yield* world({ ...tokens, audit: true }, isApart)
+        const { client, local } = yield* world({ ...tokens, audit: true }, { isOwnStoreApart: isApart })
         const { use } = yield* client({ token: tokens.users.shop })
         const grant = Rights.rights.set("shop", { functions: ["deposit", "balance"] })
         yield* local(Effect.provide(grant, Bank.get(ada)))

@@ -10,7 +10,7 @@ import { Bank, balances, bank, nameIn, remote, runs, TooMuch, world } from "./wo
 const [ada, amy, bob] = [nameIn(1), nameIn(1, 1), nameIn(2)]
 
 const pagesOf = Effect.fnUntraced(function* (isOwnStoreApart = false) {
-  const { client, ...rest } = yield* world({ login }, isOwnStoreApart)
+  const { client, ...rest } = yield* world({ login }, { isOwnStoreApart })
   const page = Effect.fnUntraced(function* (user: string, queries: ReadonlyArray<Live.LiveQuery<unknown, unknown>>) {
     const connection = yield* client({ credentials: sign(user) }, "ws")
     const live = yield* connection.use(Live.client)
@@ -29,7 +29,7 @@ describe("live queries in partitions", () => {
   it.each([true, false])("show the client's own writes, also at another server (store apart: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
-        const { client, local } = yield* world({}, isApart)
+        const { client, local } = yield* world({}, { isOwnStoreApart: isApart })
         // The versions of the three stores are far apart.
         for (let i = 0; i < 50; i++) yield* local(bank.deposit({ account: ada, amount: 1 }))
         const { failOver, use } = yield* client()
@@ -53,6 +53,21 @@ describe("live queries in partitions", () => {
       })
     )
   )
+
+  it("have all earlier commits after a write, even those of which the server has not heard", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, onSecond } = yield* world({}, { isSilent: true })
+        const { use } = yield* client()
+        const live = yield* use(Live.client)
+        const query = remote.balance.with({ account: bob })
+        live.subscribe(query)
+        yield* until(() => live.snapshot().get(query) !== undefined)
+        yield* onSecond(bank.deposit({ account: bob, amount: 7 }))
+        yield* use(remote.deposit({ account: ada, amount: 1 }))
+        expect(live.snapshot().get(query)).toEqual(Exit.succeed(7))
+      })
+    ))
 
   it("fail alone if their partition can't be found", () =>
     run(

@@ -1,5 +1,5 @@
 /** A bank in partitions, and two servers of it. Each server opens the partitions itself, as a process of its own would. */
-import { Context, Effect, Layer, Option, Schema } from "effect"
+import { Context, Effect, Layer, Option, Schema, Stream } from "effect"
 import { DCounter, DJobs, DMap, Partitions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Lock from "@weft/domain/Lock"
@@ -148,13 +148,29 @@ export const bank = {
 
 export const remote = Collections.remote(bank)
 
-/** With `isOwnStoreApart`, the servers' own store is no partition. Otherwise it is partition 0. */
+interface Setting {
+  /** By default, the servers' own store is partition 0. */
+  readonly isOwnStoreApart?: boolean
+  /** Whether the stores tell no server of the other one's commits. */
+  readonly isSilent?: boolean
+  /** Members that the second server has instead of those in `bank`. */
+  readonly changedOnSecond?: Partial<Record<keyof typeof bank, unknown>>
+}
+
+const silent = (backend: Backend["Service"]): Backend["Service"] => ({
+  capabilities: backend.capabilities,
+  read: (request) => backend.read(request),
+  commit: (requests) => backend.commit(requests),
+  outcome: (id) => backend.outcome(id),
+  raiseEpoch: backend.raiseEpoch,
+  changes: () => Stream.never
+})
+
 export const world = Effect.fnUntraced(function* (
   options: StoreServer.OptionsWithCollections = {},
-  isOwnStoreApart = false,
-  changedOnSecond: Partial<Record<keyof typeof bank, unknown>> = {}
+  { changedOnSecond, isOwnStoreApart, isSilent }: Setting = {}
 ) {
-  const open = Effect.map(Layer.build(MemoryBackend.layer()), Context.get(Backend))
+  const open = Effect.sync(() => (isSilent ? silent(MemoryBackend.make()) : MemoryBackend.make()))
   const backends = yield* Effect.replicateEffect(open, count + 1)
   const own = isOwnStoreApart ? Store.layer(Layer.succeed(Backend, backends[count]!)) : Bank.at(0)
   const stores = Layer.provideMerge(own, Layer.provide(Bank.layer, Layer.succeed(Backends, backends)))
@@ -179,5 +195,5 @@ export const world = Effect.fnUntraced(function* (
   })
   const local = Effect.provideContext(servers[0]!)
   const stored = (account: string) => local(Effect.provide(balanceOf(account), Bank.get(account)))
-  return { client, local, stored }
+  return { client, local, onSecond: Effect.provideContext(servers[1]!), stored }
 })
