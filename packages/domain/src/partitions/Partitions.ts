@@ -20,7 +20,6 @@ import type { FileSystem } from "effect/FileSystem"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type { PlatformError } from "effect/PlatformError"
-import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { Summary } from "../admin/backup/Backup.ts"
 import type { Backend } from "../backend/Backend.ts"
@@ -199,11 +198,9 @@ export interface PartitionsClass<
    * - Cost: reads the source three times, and writes each entry once. Indexes are built at their first use.
    */
   readonly copyFrom: <E2, R2, const C extends Collections = [], const P extends Collections = []>(
-    source: Layer.Layer<Backend, E2, R2> | Pick<PartitionsClass<any, any, E2, R2, any, any>, "openStores">,
+    source: Layer.Layer<Backend, E2, R2> | { readonly "~wholeSet": WholeSet<E2, R2> },
     options: CopyOptions<C, P>
   ) => Effect.Effect<CopySummary, E | E2 | StoreError, R | R2 | Exclude<ServicesOf<C[number] | P[number]>, Store>>
-  /** Internal: opens the stores, without the option `layer`. */
-  readonly openStores: Effect.Effect<PartitionStores.PartitionStores<E>, E | StoreError, R | Scope.Scope>
 }
 
 const maxCount = 1024
@@ -238,6 +235,19 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E, S>(
   return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
 })
 
+/** A tool writes no reports. It uses the stores of the class's Layer, if its caller has that. */
+const wholeSetOf = <Self, E, S, E1, R>(
+  tag: Context.Key<Self, Partitions<E, S>>,
+  { backend, count, store }: Pick<Options<E1, R>, "backend" | "count" | "store">
+) =>
+  new WholeSet<E | E1, R>({
+    name: tag.key,
+    count,
+    layerOf: (index) => Store.layer(backend(index), { ...store, reportMillis: 0 }),
+    running: (index) =>
+      Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
+  })
+
 /** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
 export const Service =
   <Self>() =>
@@ -267,12 +277,7 @@ export const Service =
       )
       return { ...shared, servicesAt }
     })
-    const wholeSet = new WholeSet<E, R1>({
-      name: id,
-      count,
-      layerOf: (index) => Store.layer(backend(index), { ...options.store, reportMillis: 0 }),
-      running: (index) => Effect.map(Effect.serviceOption(tag), (all) => Option.getOrUndefined(all)?.stores.unchecked(index))
-    })
+    const wholeSet = wholeSetOf(tag, options)
     const statics: Omit<PartitionsClass<Self, Id, E, R1, S, R2>, keyof typeof tag> = {
       count,
       layer: Layer.effect(tag, Effect.flatMap(opened, withLayers)),
@@ -306,8 +311,7 @@ export const Service =
       restore: (directory, given) => wholeSet.restore(directory, given),
       "~wholeSet": wholeSet,
       worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given)),
-      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>),
-      openStores: opened
+      copyFrom: (source, given) => copyFrom(source, { name: id, count, storeOf }, given as CopyOptions<any, any>)
     }
     return Object.assign(tag, statics)
   }

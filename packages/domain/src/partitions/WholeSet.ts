@@ -68,11 +68,15 @@ const checkTogether = (summaries: Summaries): Effect.Effect<void, StoreError> =>
     if (partition.index !== index) return `is that of partition ${partition.index}`
     return partition.backup === summaries[0]!.partition?.backup ? undefined : "is from another backup than the first"
   }
-  return Effect.forEach(summaries, (summary, index) => {
-    const problem = problemOf(summary, index)
-    const advice = "Nothing was changed. Use all files of one backup of the partitions, with their names"
-    return problem === undefined ? Effect.void : invalidInput(`The file for partition ${index} ${problem}. ${advice}`)
-  }, { discard: true })
+  return Effect.forEach(
+    summaries,
+    (summary, index) => {
+      const problem = problemOf(summary, index)
+      const advice = "Nothing was changed. Use all files of one backup of the partitions, with their names"
+      return problem === undefined ? Effect.void : invalidInput(`The file for partition ${index} ${problem}. ${advice}`)
+    },
+    { discard: true }
+  )
 }
 
 export interface Options<E, R> {
@@ -112,7 +116,7 @@ export class WholeSet<E, R> {
   }
 
   /** Opens all partitions. Also fails if their stores belong to different sets. */
-  private openAll(): Effect.Effect<ReadonlyArray<StoreShape>, E | StoreError, R | Scope.Scope> {
+  openAll(): Effect.Effect<ReadonlyArray<StoreShape>, E | StoreError, R | Scope.Scope> {
     return Effect.gen({ self: this }, function* () {
       const stores = yield* Effect.forEach(this.indexes, (index) => this.openUnchecked(index), several)
       const { set } = yield* this.checkMarker(stores[0]!, 0)

@@ -21,7 +21,8 @@ const setUp = () => {
     Shards,
     set,
     backup: set.backupTo(Stream.runCollect),
-    restore: (files: Files, replace = true) => set.restoreFrom((index) => Stream.fromIterable(files[index]!), { replace }),
+    restore: (files: Files, replace = true) =>
+      set.restoreFrom((index) => Stream.fromIterable(files[index]!), { replace }),
     send: (value: number) => Effect.provide(Shards.send(jobs, target, value), Shards.at(0)),
     /** Runs a worker for a while, and returns the values of its jobs. */
     work: Effect.suspend(() => {
@@ -33,14 +34,14 @@ const setUp = () => {
 }
 
 /** A process that gets the response to a read only after `goOn`, if `stalls` says so. */
-const stalling = (servers: Servers, stalls: (index: number, keys: string) => boolean) => {
+const stalling = (servers: Servers, stalls: (keys: string) => boolean) => {
   const [hasStalled, goOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
   const backend = (index: number) => {
     const slow = Effect.map(Backend, (store): Backend["Service"] => ({
       ...store,
       read: (request) =>
         Effect.tap(store.read(request), () =>
-          stalls(index, [...request.keys, ...request.ranges.map(({ start }) => start)].join())
+          stalls([...request.keys, ...request.ranges.map(({ start }) => start)].join())
             ? Effect.andThen(hasStalled.open, goOn.await)
             : Effect.void
         )
@@ -54,7 +55,7 @@ const stalling = (servers: Servers, stalls: (index: number, keys: string) => boo
 describe("a pause of arrivals", () => {
   /** Starts a backup that stalls when it has paused arrivals, and sends a job. */
   const sendDuringPause = Effect.fnUntraced(function* ({ send, servers, Shards }: ReturnType<typeof setUp>) {
-    const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("inbox"))
+    const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("inbox"))
     const backup = yield* Effect.forkChild(Slow["~wholeSet"].backupTo(Stream.runCollect))
     yield* hasStalled.await
     yield* send(1)
@@ -111,7 +112,7 @@ describe("a relay that stalls during a restore", () => {
     simulate(
       Effect.gen(function* () {
         const { backup, restore, servers, work } = setUp()
-        const { goOn, hasStalled, Slow } = stalling(servers, (index, keys) => index === 0 && keys.includes("outbox"))
+        const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("pause"))
         const process = yield* Layer.build(Slow.layer)
         const files = yield* backup
         yield* Effect.provideContext(Effect.provide(Slow.send(jobs, target, 1), Slow.at(0)), process)
@@ -128,7 +129,7 @@ describe("a relay that stalls during a restore", () => {
         const { backup, restore, servers, work } = setUp()
         let reads = 0
         // The relay reads the receipt before the arrival, in its transaction, and after it.
-        const { goOn, hasStalled, Slow } = stalling(servers, (_, keys) => keys.includes("receipt") && ++reads === 3)
+        const { goOn, hasStalled, Slow } = stalling(servers, (keys) => keys.includes("receipt") && ++reads === 3)
         const process = yield* Layer.build(Slow.layer)
         const sender = servers.partitions(2)
         const send = Effect.suspend(() => {
@@ -155,7 +156,8 @@ describe("a restore", () => {
       const [first, second] = [yield* backup, yield* backup]
       const singles = yield* Shards.all(Stream.runCollect(Backup.stream()))
       yield* send(1)
-      const refusal = (files: Files, replace = true) => Effect.map(Effect.flip(restore(files, replace)), ({ message }) => message)
+      const refusal = (files: Files, replace = true) =>
+        Effect.map(Effect.flip(restore(files, replace)), ({ message }) => message)
       assert.include(yield* refusal([first[0]!, second[1]!]), "partition 1 is from another backup")
       assert.include(yield* refusal([first[1]!, first[0]!]), "is that of partition 1")
       assert.include(yield* refusal(singles), "backup of a single store")

@@ -1,7 +1,11 @@
 /** In a partition, a map or a set uses only the keys that `partitionBy` gives it. */
 import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
+import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
+import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
+import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Archive, DCounter, DMap, DSet, Migrations, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
@@ -11,7 +15,7 @@ const [own, foreign] = keysOf(2) as [number, number]
 const map = DMap.make("map", { key: Int, value: Int, partitionBy: byKey })
 const set = DSet.make("set", { value: Int, partitionBy: byKey })
 
-type Call = Effect.Effect<unknown, Error, Store>
+type Call = Effect.Effect<unknown, unknown, Store>
 
 /** All operations that take a key. */
 const callsOf = (map: DMap.DMap<number, number>, set: DSet.DSet<number>, key: number): Record<string, Call> => ({
@@ -36,7 +40,7 @@ const callsOf = (map: DMap.DMap<number, number>, set: DSet.DSet<number>, key: nu
   "set.removeMany": set.removeMany([own, key])
 })
 
-const refusalOf = (call: Call) => Effect.map(Effect.flip(call), ({ message }) => message)
+const refusalOf = (call: Call) => Effect.map(Effect.flip(call), String)
 
 /** Runs a test in partition 0 of two. `unchecked` uses the same store as the command line does. */
 const inPartition = (
@@ -66,7 +70,11 @@ for (const isInMemory of [false, true])
 
 it("a map or set must say where its entries live, but not in a single store", async () => {
   const callsWith = (partitionBy?: "local") =>
-    callsOf(DMap.make("map", { key: Int, value: Int, partitionBy }), DSet.make("set", { value: Int, partitionBy }), foreign)
+    callsOf(
+      DMap.make("map", { key: Int, value: Int, partitionBy }),
+      DSet.make("set", { value: Int, partitionBy }),
+      foreign
+    )
   await inPartition(() =>
     Effect.gen(function* () {
       for (const call of Object.values(callsWith())) assert.include(yield* refusalOf(call), "the option `partitionBy`")
@@ -76,7 +84,8 @@ it("a map or set must say where its entries live, but not in a single store", as
   const unused = DMap.make("map", { key: Int, value: Int, partitionBy: () => assert.fail("called") })
   await simulate(Effect.provide(Effect.all(callsOf(unused, set, foreign)), Store.layerMemory))
   assert.throws(() => callsWith("key" as never), /must be a function of the key, or "local"/)
-  assert.throws(() => DCounter.byKey("hits", { key: Int, ...{ partitionBy: byKey } }), /Only maps and sets/)
+  const shared = { key: Int, partitionBy: byKey }
+  assert.throws(() => DCounter.byKey("hits", shared), /Only maps and sets/)
 })
 
 it("misplaced entries can be found, indexed, migrated and removed, and they expire", () =>
@@ -104,7 +113,7 @@ it("misplaced entries can be found, indexed, migrated and removed, and they expi
         migrations: [DMap.migration(Int, (n) => ({ n }))],
         partitionBy: byKey
       })
-      yield* Migrations.migrate([next])
+      yield* Migrations.migrate(next)
       assert.deepStrictEqual(yield* next.by.n.keys(), [foreign])
       assert.strictEqual(yield* next.by.n.removeRange({ equals: 1 }), 1)
       yield* Effect.sleep(200)
@@ -135,9 +144,24 @@ it("a unique index is refused, unless it says that it holds within a partition",
       const global = DMap.indexed("users", { ...options, indexes: { email: { fields: ["email"], unique: true } } })
       for (const call of [global.set(1, { email: "a" }), global.by.email.get("a")])
         assert.match(yield* refusalOf(call), /index "email" of map "users" is unique.*unique: "perPartition"/)
-      const users = DMap.indexed("users", { ...options, indexes: { email: { fields: ["email"], unique: "perPartition" } } })
+      const users = DMap.indexed("users", {
+        ...options,
+        indexes: { email: { fields: ["email"], unique: "perPartition" } }
+      })
       yield* users.set(1, { email: "a" })
       assert.strictEqual((yield* Effect.flip(users.set(2, { email: "a" }))).reason._tag, "NotUnique")
       assert.deepStrictEqual(yield* users.by.email.get("a"), Option.some([1, { email: "a" }]))
     })
+  ))
+
+it("Weft's own maps need no option", () =>
+  inPartition(() =>
+    Effect.gen(function* () {
+      yield* (yield* KeyValueStore.KeyValueStore).set("a", "b")
+      yield* (yield* (yield* Persistence.BackingPersistence).make("results")).set("a", {}, undefined)
+      yield* (yield* RateLimiter.make).consume({ key: "a", limit: 1, window: "1 second" })
+    }).pipe(
+      Effect.scoped,
+      Effect.provide([WeftKeyValueStore.layer(), WeftPersistence.layerBacking(), WeftRateLimiter.layerStore()])
+    )
   ))

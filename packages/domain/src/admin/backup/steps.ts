@@ -8,7 +8,7 @@ import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { refuseIfMoved } from "../move/refuseIfMoved.ts"
-import type { Progress, Summary } from "./Backup.ts"
+import type { Progress, Summary } from "./BackupTypes.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { checkLimits, isBackedUp, Restorer } from "./Restorer.ts"
 
@@ -60,7 +60,8 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
   onProgress: OnProgress = () => Effect.void
 ) {
   const store = yield* storeIn(key)
-  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> => Effect.provideService(step, key, store)
+  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> =>
+    Effect.provideService(step, key, store)
   const steps = new Restorer(key, store.engine)
   yield* refuseIfMoved(key)
   yield* inStore(steps.check(replace))

@@ -14,12 +14,11 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
 import { Store } from "../../store/Store.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import * as Markers from "../marker.ts"
-import type { PartitionStores } from "../PartitionStores.ts"
+import type { WholeSet } from "../WholeSet.ts"
 import type { Collections, CopyOptions, CopyProgress, CopySummary } from "./CopyTypes.ts"
 import { checkpointsIn, fill } from "./fill.ts"
 import { byName, pagesOf } from "./Sources.ts"
@@ -54,21 +53,25 @@ const fillAll = Effect.fnUntraced(function* (
 /** Returns the names of the collections that differ between two surveys. */
 const changedBetween = (before: ReadonlyArray<Placed>, after: ReadonlyArray<Placed>) => {
   const [first, second] = [before, after].map((all) => new Map(all.map(({ digest, name }) => [name, digest])))
-  return [...new Set([...first!.keys(), ...second!.keys()])].filter((name) => (first!.get(name) ?? 0) !== (second!.get(name) ?? 0))
+  return [...new Set([...first!.keys(), ...second!.keys()])].filter(
+    (name) => (first!.get(name) ?? 0) !== (second!.get(name) ?? 0)
+  )
 }
 
-type Source<E> = Layer.Layer<Backend, E, any> | { readonly openStores: Effect.Effect<PartitionStores<E>, E | StoreError, any> }
+type Source<E> = Layer.Layer<Backend, E, any> | { readonly "~wholeSet": WholeSet<E, any> }
 
 const open = <E>(layer: Layer.Layer<Store, E, any>) => Effect.map(Layer.build(layer), Context.get(Store))
 
 const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
-  if (!("openStores" in source)) return [yield* Effect.tap(open(Store.layer(source)), Markers.refusePartition)]
-  const { at, count } = yield* source.openStores
-  return yield* Effect.all(Array.makeBy(count, at), unbounded)
+  if ("~wholeSet" in source) return yield* source["~wholeSet"].openAll()
+  return [yield* Effect.tap(open(Store.layer(source)), Markers.refusePartition)]
 })
 
 /** Begins an epoch in each target that is above those of all the stores. */
-const raiseEpochs = Effect.fnUntraced(function* (sources: ReadonlyArray<StoreShape>, targets: ReadonlyArray<StoreShape>) {
+const raiseEpochs = Effect.fnUntraced(function* (
+  sources: ReadonlyArray<StoreShape>,
+  targets: ReadonlyArray<StoreShape>
+) {
   const headOf = ({ engine }: StoreShape) => engine.backend.read({ keys: [], ranges: [] })
   const heads = yield* Effect.forEach([...sources, ...targets], headOf, unbounded)
   const newest = Math.max(...heads.map(({ version }) => version))
@@ -88,7 +91,8 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   const { leave = [], onProgress = () => Effect.void } = options
   const progressOf = (phase: CopyProgress["phase"], total?: number): OnPage => {
     let entries = 0
-    return (collection, more) => onProgress({ phase, collection, entries: Math.min((entries += more), total ?? Infinity), total })
+    return (collection, more) =>
+      onProgress({ phase, collection, entries: Math.min((entries += more), total ?? Infinity), total })
   }
   const routes = yield* routesOf(options, count)
   const routeOf = (name: string) => routes.get(name) ?? byName(name, options.byName, count)
@@ -97,7 +101,10 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   const total = placed.reduce((sum, { entries }) => sum + entries, 0)
 
   yield* close
-  yield* raiseEpochs(sources, targets.map(({ store }) => store))
+  yield* raiseEpochs(
+    sources,
+    targets.map(({ store }) => store)
+  )
   yield* fillAll(sources, targets, placed, progressOf("copy", total))
 
   const after = yield* survey(sources, routeOf, leave, progressOf("verify", total))
