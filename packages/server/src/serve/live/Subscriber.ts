@@ -459,10 +459,10 @@ export class Subscriber {
  * Runs `body` only if `authorize` succeeds. Otherwise the query has no result, as if it waited, and the subscriber gets
  * the error from its separate `authorization` query.
  */
-const ifAuthorized = (authorize: Body, { partition, run }: Body): Body => ({
+const ifAuthorized = (authorize: Body, { partition, run: body }: Body): Body => ({
   partition,
   run: Effect.flatMap(authorize.run, (outcome) =>
-    Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? run : Effect.succeed(Exit.succeed(Option.none()))
+    Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
   )
 })
 
