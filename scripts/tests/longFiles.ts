@@ -70,6 +70,8 @@ const takingLong = [
   "packages/server/test/live/mutations.test.ts",
   "packages/server/test/live/sharing.test.ts",
   "packages/server/test/locks/remoteLocks.test.ts",
+  "packages/server/test/partitions/functions.test.ts",
+  "packages/server/test/partitions/pages.test.ts",
   "packages/server/test/protocol/declarations.test.ts",
   "packages/server/test/serve/clientMemory.test.ts",
   "packages/tuplespace/test/LocalTupleSpace.test.ts",
