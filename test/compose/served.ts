@@ -49,6 +49,7 @@ export const services = Layer.merge(
 /** Gets the services that `weft serve` has built, so that the test can look at their data. */
 export const built = Effect.runSync(Queue.unbounded<Context.Context<any>>())
 
+/** @public `weft serve --module` reads this export. */
 export const layer = Layer.provideMerge(
   Layer.effectDiscard(Effect.flatMap(Effect.context<any>(), (context) => Queue.offer(built, context))),
   services

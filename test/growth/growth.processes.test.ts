@@ -69,7 +69,7 @@ const transfer = Effect.fnUntraced(function* (ledger: Ledger) {
 
 /** Starts a server, which ends with the scope. */
 const serve = Effect.fnUntraced(function* (port: number, urls: ReadonlyArray<string>) {
-  const child = fork(path.join(import.meta.dirname, "server.ts"), [String(port), ...urls])
+  const child = fork(path.join(import.meta.dirname, "serverWorker.ts"), [String(port), ...urls])
   yield* Effect.addFinalizer(() => kill(child))
   const [said] = yield* Effect.promise(() => Promise.race([once(child, "message"), once(child, "exit")]))
   assert.strictEqual(said, "ready")

@@ -28,7 +28,7 @@ import {
 import { textHash } from "../../protocol/live/textHash.ts"
 import { randomName } from "../calls/CallIds.ts"
 import type { Client } from "../calls/calls.ts"
-import type { LiveQuery, Shown } from "./LiveTypes.ts"
+import type { FedQuery, Shown } from "./LiveTypes.ts"
 import { type SentMutation, SentMutations } from "./SentMutations.ts"
 
 /**
@@ -50,7 +50,7 @@ const isOfApplication = (text: string): boolean =>
 
 export interface Entry {
   id: number
-  readonly query: LiveQuery<unknown, unknown>
+  readonly query: FedQuery
   subscribers: number
   /** Whether the server has been told of this query, for the present stream. The message may still be on its way. */
   isTold: boolean
@@ -161,7 +161,7 @@ export class LiveFeed {
     }
   }
 
-  subscribe(query: LiveQuery<unknown, unknown>): () => void {
+  subscribe(query: FedQuery): () => void {
     const known = this.entries.get(query.key)
     const entry = known ?? { id: this.nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
     // The server does not run a query again once it has refused it, but the user may have the right by now. So a new

@@ -25,6 +25,12 @@ export interface LiveQuery<out A, out E> {
   }
 }
 
+/** A query whose connection is chosen, so that its record no longer matters. */
+export interface FedQuery {
+  readonly key: string
+  readonly "~request": Omit<LiveQuery<unknown, unknown>["~request"], "record">
+}
+
 /** The result of a query, and whether it holds at the version of the snapshot. */
 export interface Shown {
   readonly exit: Exit.Exit<unknown, unknown>

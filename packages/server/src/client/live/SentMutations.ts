@@ -12,7 +12,7 @@ import type { Order } from "../../protocol/calls/callOrder.ts"
 import { valueMark } from "../../protocol/live/liveFrames.ts"
 import { includes, type Progress, progressTag } from "../../protocol/live/mutations.ts"
 import type { Fork } from "../background.ts"
-import type { LiveClient, LiveQuery, Shown } from "./LiveTypes.ts"
+import type { FedQuery, Shown } from "./LiveTypes.ts"
 
 /**
  * The page keeps following the `Progress` for so many milliseconds after a mutation. The next mutation often comes
@@ -25,7 +25,9 @@ export interface SentMutation extends Order {
   readonly isExpired: () => boolean
 }
 
-type Feed = Pick<LiveClient, "subscribe">
+interface Feed {
+  subscribe(query: FedQuery): () => void
+}
 
 const decode = (text: string) =>
   text.startsWith(valueMark) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
@@ -62,7 +64,7 @@ export class SentMutations<Call> {
   add(call: Call, mutation: SentMutation): void {
     if (this.sent.has(call)) return
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
-    const query: LiveQuery<Progress, string> = {
+    const query: FedQuery = {
       key: this.key,
       "~request": { store: this.store, tag: this.key, payload, refusal: undefined, decode }
     }
