@@ -8,6 +8,8 @@ import { Rpc, RpcClient, RpcGroup, RpcServer } from "effect/rpc"
 import { SocketServer } from "effect/socket"
 import { expect, it, onTestFinished } from "vitest"
 import { Backend, DCounter, DJobs, DQueue, Lock, Sessions, Store, Tx } from "@weft/domain"
+import { requeueInBackground } from "@weft/domain/internal"
+import { unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
 import { Client, Collections, ServerFunction } from "@weft/server"
@@ -113,6 +115,29 @@ it("a route with its own store beside a default one works as its refusal advises
     expect(yield* visits.get).toBe(0)
   }).pipe(Effect.provide(newStore()), run))
 
+it("a mounted server probes its store only while it has a client", () =>
+  Effect.gen(function* () {
+    const probes = { mounted: 0, listening: 0 }
+    const counting = (name: keyof typeof probes) => {
+      const backend = MemoryBackend.make()
+      const commit: typeof backend.commit = (requests) => {
+        if (requests[0]?.writes.length === 0) probes[name]++
+        return backend.commit(requests)
+      }
+      return Store.layer(Layer.succeed(Backend, { ...backend, commit }))
+    }
+    const failoverMillis = 200
+    const route = StoreServer.layerRoute(shop, { ...options, failoverMillis })
+    const host = yield* http(Layer.provide(route, counting("mounted")))
+    // The probes of this server are the test's clock.
+    yield* Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, failoverMillis }), counting("listening")))
+    yield* until(() => probes.listening >= 3)
+    expect(probes.mounted).toBe(0)
+    const client = yield* Layer.build(Client.layer(shop, `ws://${host}/weft`))
+    yield* Effect.provideContext(visit, client)
+    yield* until(() => probes.mounted > 0)
+  }).pipe(run))
+
 const tokens = { ada: Redacted.make("ada"), bob: Redacted.make("bob") }
 const letters = DQueue.make("letters", { value: Schema.Int })
 let takers = 0
@@ -128,11 +153,24 @@ const takeLater = ServerFunction.make("takeLater", {
       )
     )
 })
-const office = { visits, letters, takeLater }
+let requeues = 0
+/** The first try of its requeue fails, so the store retries it in the background. */
+const requeueLater = ServerFunction.make("requeueLater", {
+  payload: {},
+  success: Schema.Void,
+  run: () =>
+    Tx.onCommit(
+      requeueInBackground(
+        Store,
+        Effect.suspend(() => (requeues++ === 0 ? Effect.fail(unavailable("The store is away")) : letters.offer(1)))
+      )
+    )
+})
+const office = { visits, letters, takeLater, requeueLater }
 
 /** Serves `office` from the `Store` of the context. Returns a function that runs an effect as a user. */
 const serveOffice = Effect.fnUntraced(function* (audit: boolean) {
-  for (const user of ["ada", "bob"]) yield* Rights.rights.set(user, { write: ["*"], functions: ["takeLater"] })
+  for (const user of ["ada", "bob"]) yield* Rights.rights.set(user, { write: ["*"], functions: ["takeLater", "requeueLater"] })
   const server = yield* Layer.build(StoreServer.layerWith(office, { port: 0, users: tokens, audit }))
   const url = `weft://${Context.get(server, SocketServer.SocketServer).address}`
   return (user: keyof typeof tokens) => Effect.provide(Client.layer(office, url, { token: tokens[user] }))
@@ -174,6 +212,11 @@ it.for(Object.entries(stores))("the audit log of a store %s names each caller, a
     yield* letters.offerAll([1, 2, 3, 4])
     yield* Fiber.join(all)
     expect((yield* logOf("letters")).map(({ user }) => user).toSorted()).toEqual(["ada", "ada", "bob", "bob"])
+
+    requeues = 0
+    yield* remote.requeueLater({}).pipe(as("ada"))
+    yield* letters.take
+    expect((yield* logOf("letters")).slice(4).map(({ user }) => user)).toEqual(["ada"])
   }).pipe(Effect.provide(store()), run)
 )
 

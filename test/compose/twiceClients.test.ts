@@ -121,6 +121,18 @@ describe("two services whose members have the same names", () => {
     })
   )
 
+  it.live("a subscription keeps its connection where another client of the record is provided", () =>
+    Effect.gen(function* () {
+      const [first, second] = [yield* serve(billing), yield* serve(billing)]
+      const subscribed = (text: string) => Effect.tap(remote.topic.subscribe("s"), remote.topic.publish(text))
+      const reader = yield* Effect.provideContext(subscribed("ours"), yield* Layer.build(first.client))
+      const handled = Effect.andThen(subscribed("theirs"), reader.process(({ value }) => remote.settings.set("k", value)))
+      yield* Effect.provide(Effect.andThen(handled, reader.remove), second.client)
+      expect(yield* second.local(billing.settings.values())).toEqual(["ours"])
+      expect(yield* first.local(billing.topic.subscriptions)).toEqual([])
+    })
+  )
+
   it.live("live queries and atoms", () =>
     Effect.gen(function* () {
       const [ours, theirs] = [yield* serve(billing), yield* serve(shipping)]
@@ -165,11 +177,11 @@ describe("which client gets a write", () => {
     "some members of a record": [{ settings }, billing, shipping, "outer"],
     "a client of some members": [billing, { settings }, shipping, "outer"],
     "declarations of its record": [billing, Api.of(billing), shipping, "outer"],
-    "a record that was evaluated again": [
-      { settings: settingsOf(), invoices: DCounter.make("invoices") } as never,
+    "only a record with the same names": [
       billing,
-      shipping,
-      "outer"
+      undefined,
+      { settings: settingsOf(), invoices: DCounter.make("invoices") },
+      "is of another record"
     ],
     "no client of its record": [billing, undefined, shipping, "is of another record"],
     "only a record that shares its collection": [billing, undefined, sharing, "is of another record"],

@@ -1,7 +1,7 @@
 /** What holds a job, a lock or a copy stays with its store, where the program provides another one. */
 import { expect, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Option, Schema } from "effect"
-import { DJobs, DMap, DQueue, DRef, Lock, Tx, View } from "@weft/domain"
+import { DJobs, DMap, DQueue, DRef, DTopic, Lock, Tx, View } from "@weft/domain"
 import { removeSession, sessionId } from "@weft/domain/testing/locks/deadSessions"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { memory, open } from "./twiceKit.ts"
@@ -55,6 +55,23 @@ it.live("a held lock", () =>
     expect(yield* isFree(reading)).toBe(false)
     yield* other(held.downgrade({ read: ["/a"] }))
     expect([yield* isFree(reading), yield* isFree(writing)]).toEqual([true, false])
+  })
+)
+
+it.live("a subscription", () =>
+  Effect.gen(function* () {
+    const [own, tenant] = [yield* open(), yield* open()]
+    const topic = DTopic.make("topic", { value })
+    const subscribed = (...messages: Array<string>) => Effect.tap(topic.subscribe("mail"), topic.publishAll(messages))
+    const reader = yield* own(subscribed("ours"))
+    yield* tenant(subscribed("theirs"))
+    yield* tenant(reader.process(({ value }) => notes.set("read", value)))
+    expect(yield* tenant(notes.values())).toEqual(["ours"])
+    yield* tenant(reader.seek("start"))
+    expect(String(yield* Effect.exit(tenant(Tx.transact(reader.take))))).toContain("NamespaceMismatch")
+    expect((yield* own(Tx.transact(reader.take))).value).toBe("ours")
+    yield* tenant(reader.remove)
+    expect([yield* own(topic.subscriptions), yield* tenant(topic.subscriptions)]).toEqual([[], ["mail"]])
   })
 )
 

@@ -211,15 +211,19 @@ const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unk
   collections: C & Check<C>,
   options: MountOptions<unknown>
 ) {
-  const { accepting, server } = makeMount(options.path)
+  const { accepting, isIdle, server } = makeMount(options.path)
   // A mounted server does not know the address that it listens on. So it gets a placeholder as its `host`. That is no
   // loopback address, so the checks of tokens treat the server as open to a network, and their messages show this text.
-  const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
+  const mounted = { ...options, mount: server, isIdle, isMounted: true, host: "your HTTP server" }
   yield* Effect.provideContext(serveRecord<C>(collections, mounted), yield* Layer.build(layerServing(options)))
   return yield* accepting
 })
 
-type AllOptions = OptionsWithCollections<unknown> & { readonly mount?: SocketServer.SocketServer["Service"] }
+type AllOptions = OptionsWithCollections<unknown> & {
+  readonly mount?: SocketServer.SocketServer["Service"]
+  /** A process may have a mounted server for each tenant. So one without clients does not probe its store. */
+  readonly isIdle?: () => boolean
+}
 
 /** Serves a record from `Store`, whose backend is `Backend`, until the scope ends. */
 const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
@@ -254,7 +258,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
   const ofStore = (yield* Backend).capabilities.failoverMillis
   // A failover can't be faster than the store's own.
   const failoverMillis = ofStore === undefined ? options.failoverMillis : Math.max(ofStore, options.failoverMillis ?? 0)
-  const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
+  const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis), options.isIdle)
   const storeOf = yield* storesOf(options)
   const workload = new Workload(options)
   const own = yield* Store

@@ -78,14 +78,16 @@ export const beginEventually = <R>(
 
 /** Runs a transaction once. After a failure, leaves the further tries to the background. */
 const firstTry = <R>(engine: Engine, { duty, ofRetries, transaction }: Work<R>): Effect.Effect<void, never, R> =>
-  Effect.match(transaction, {
-    onSuccess: () => {},
-    onFailure: (error) => {
+  Effect.matchEffect(transaction, {
+    onSuccess: () => Effect.void,
+    onFailure: (error) => Effect.withFiber(({ context }) => {
       const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
       const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
-      const fiber = engine.forkWith(engine.context, Effect.ignore(retries))
+      const ofCaller = engine.audit?.callerOf(context) ?? Context.empty()
+      const fiber = engine.forkWith(Context.merge(engine.context, ofCaller), Effect.ignore(retries))
       if (duty === "requeue") engine.grace.addRequeue(fiber)
-    }
+      return Effect.void
+    })
   })
 
 /**

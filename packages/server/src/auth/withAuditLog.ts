@@ -84,7 +84,7 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
       }
     }
   }
-  engine.audit = { names, participantOf }
+  engine.audit = { names, participantOf, callerOf: Context.pick(IsAudited, Caller) }
 }
 
 /**

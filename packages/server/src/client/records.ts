@@ -12,8 +12,6 @@ export interface RecordIdentity {
   readonly key: string
   /** The collections, functions and declarations, by their tags. */
   readonly handles: ReadonlyMap<string, unknown>
-  /** The tag, the name and the store of each member. */
-  readonly names: string
 }
 
 /** The member from which a remote handle was made. */
@@ -26,10 +24,9 @@ export const keyPrefix = `@weft/${weftVersion}/remote/`
 
 const made = sharedByCopies("records", () => ({ count: 0 }))
 
-export const identityOf = (handles: RecordIdentity["handles"], names: ReadonlyArray<string>): RecordIdentity => ({
+export const identityOf = (handles: RecordIdentity["handles"]): RecordIdentity => ({
   key: keyPrefix + made.count++,
-  handles,
-  names: [...names].sort().join()
+  handles
 })
 
 const isSubset = (a: RecordIdentity, b: RecordIdentity): boolean =>
@@ -39,9 +36,7 @@ const isSubset = (a: RecordIdentity, b: RecordIdentity): boolean =>
 export const matches: ReadonlyArray<(origin: Origin, other: RecordIdentity) => boolean> = [
   ({ record }, other) => record === other,
   // A module may name only the members that it uses: `Collections.remote({ users })`.
-  ({ record, tag }, other) => other.handles.has(tag) && (isSubset(record, other) || isSubset(other, record)),
-  // A hot reload or a second bundle evaluates the module of a record again.
-  ({ record }, other) => record.names === other.names
+  ({ record, tag }, other) => other.handles.has(tag) && (isSubset(record, other) || isSubset(other, record))
 ]
 
 export const belongsTo = (origin: Origin, other: RecordIdentity): boolean => matches.some((it) => it(origin, other))
@@ -52,7 +47,7 @@ export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
 
 const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
 
-const advice = "Provide a client with the same record as the remote handles"
+const advice = "Make the client and the remote handles from the same constant. Equal names are not enough"
 
 /** `provided` are the records that have a client. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>

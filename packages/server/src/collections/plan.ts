@@ -72,8 +72,7 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
   )
   const record = identityOf(
     // A declaration of `Api.of` stands for its real handle.
-    new Map(Object.entries(collections).map(([tag, handle]) => [tag, handle["~handle"] ?? handle])),
-    members.map(([tag, { name, store }]) => JSON.stringify([tag, name, store?.key]))
+    new Map(Object.entries(collections).map(([tag, handle]) => [tag, handle["~handle"] ?? handle]))
   )
   const plan = { record, members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)

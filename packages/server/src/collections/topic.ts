@@ -5,7 +5,8 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
+import { over } from "../client/ownConnection.ts"
+import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
@@ -89,20 +90,21 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
 
 const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
   const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
-  const subscription = (name: string): RemoteSubscription<A> => ({
+  const subscription = (remote: RemoteShape, name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
-      Effect.flatMap(beginWait(connection, send("next", { name })), (message) =>
+      Effect.flatMap(over(remote, beginWait(connection, send("next", { name }))), (message) =>
         Effect.tap(
           Effect.suspend(() => withoutPromise("handler", handler(message))),
           // Idempotent, so it is also repeated after `CommitUnknown`.
-          Effect.flatMap(connection, ({ outages }) =>
-            outages.retry(send("done", { name, position: message.position, hasMissed: message.hasMissed }), isOutage)
+          remote.outages.retry(
+            over(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed })),
+            isOutage
           )
         )
       ),
-    seek: (to) => send("seek", { name, to }),
-    remove: send("unsubscribe", { name })
+    seek: (to) => over(remote, send("seek", { name, to })),
+    remove: over(remote, send("unsubscribe", { name }))
   })
   return {
     name,
@@ -113,7 +115,7 @@ const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>)
         Stream.filter(listen("messages", options), (each) => each._tag === "Message"),
         ({ message }) => message
       ),
-    subscribe: (name, options) => Effect.as(send("subscribe", { name, ...options }), subscription(name)),
+    subscribe: (name, options) => Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) => subscription(remote, name)),
     subscriptions: send("subscriptions", {}),
     values: (page) => send("values", page),
     trim: (to) => send("trim", { to })

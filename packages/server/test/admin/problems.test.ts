@@ -372,9 +372,10 @@ class SoldOut extends Data.TaggedError("SoldOut") {}
 it("work that is done once a night may wait for that, when it is usual", () =>
   simulate(
     Effect.gen(function* () {
-      const reader = yield* inProcess(news.subscribe("archive"))
+      yield* inProcess(news.subscribe("archive"))
+      const read = Effect.flatMap(news.subscribe("archive"), ({ take }) => take)
       const produce = Effect.all([uploads.offer(1), news.publish(1), backups.add("all")])
-      const consume = Effect.all([uploads.take, reader.take, backups.process(() => works)])
+      const consume = Effect.all([uploads.take, read, backups.process(() => works)])
       for (let day = 0; day < 4; day++) {
         yield* Effect.delay(left(produce), "9 hours")
         if (day > 1) expect(yield* lines).toEqual([])

@@ -26,6 +26,7 @@ import { inSmallSteps, StepLimit } from "../../store/StepLimit.ts"
 import { limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import { adviceIn } from "../../transaction/run/advice.ts"
 import { type Collection, isExpiredNow, type Removal } from "./Collection.ts"
 
 /** Removes an item, if it is stored. Returns whether the item was there and had not expired. */
@@ -196,7 +197,7 @@ export const removeRange = (base: Collection<any>, rangeOf: () => Range): Effect
     const max = limitsOf(tx).deleteRangeKeys
     const items = tx.range({ ...rangeOf(), limit: max + 1 })
     if (items.length > max) {
-      const message = `The range of ${JSON.stringify(base.name)} has more than ${max} items (deleteRangeKeys). Nothing was removed. Call \`removeRange\` outside a transaction`
+      const message = `The range of ${JSON.stringify(base.name)} has more than ${max} items (deleteRangeKeys). Nothing was removed. ${adviceIn(tx, "Call `removeRange` outside a transaction")}`
       throw limitExceeded(message, { limit: "deleteRangeKeys", max, actual: items.length })
     }
     const count = countLive(base, tx, items)

@@ -72,8 +72,8 @@ export interface Message<out A> {
 export type From = "start" | Stamp | { readonly last: number }
 
 /**
- * A reader whose position is in the store. Like a collection, this handle is only a name, and uses the store that its
- * caller provides. So it can outlive the `Store` in which it was made.
+ * A reader whose position is in the store. It keeps that `Store`, even where its caller provides another one, such as a
+ * tenant's. In a transaction of another store, its operations die with `NamespaceMismatch`.
  *
  * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
  */
@@ -547,7 +547,23 @@ class Impl<A> implements DTopic<A, any> {
       tx.set(key, cursorValue(cursor))
       tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : tx.epoch))
     })
-    return Effect.as(create, this.subscription(name))
+    const { store } = this.#base
+    return Effect.map(Effect.andThen(create, store), (own): Subscription<A, any> => {
+      const { process, remove, seek, take } = this.subscription(name)
+      const inOwnStore = Effect.provideService(store, own)
+      return {
+        name,
+        take: inOwnStore(take),
+        process: (handler) =>
+          Effect.flatMap(store, (ofCaller) =>
+            inOwnStore(
+              process((message) => Effect.provideService(withoutPromise("handler", handler(message)), store, ofCaller))
+            )
+          ),
+        seek: (to) => inOwnStore(seek(to)),
+        remove: inOwnStore(remove)
+      }
+    })
   }
 
   /** Records a read and the age of its message, so that reports can tell how far a subscription is usually behind. */

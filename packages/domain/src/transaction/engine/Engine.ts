@@ -57,11 +57,13 @@ import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
  */
 const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
 
-/** The audit log of a server, as an engine sees it. Both functions take the context of a transaction's caller. */
+/** The audit log of a server, as an engine sees it. Its functions take the context of a transaction's caller. */
 export interface Audit {
   readonly participantOf: (context: Context.Context<never>) => Participant
   /** Whether the log names this caller, who therefore can't share a transaction with others. */
   readonly names: (context: Context.Context<never>) => boolean
+  /** Returns the services by which the log names this caller, for work that goes on in the background. */
+  readonly callerOf: (context: Context.Context<never>) => Context.Context<never>
 }
 
 export class Engine extends StoreClient implements EngineParts {

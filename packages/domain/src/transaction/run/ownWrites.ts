@@ -47,7 +47,7 @@ export const committedStamp = (collection: string, suffix: Key): Key => {
   if (suffix < firstPlaceholder) return suffix
   throw needsCommit(
     `This call needs the position of an item that was just added to ${JSON.stringify(collection)}. The item has none`,
-    "Make the call before you publish or offer, or after the transaction."
+    "Make the call before you publish or offer, or in a later transaction."
   )
 }
 

@@ -26,9 +26,9 @@ export interface StoreWatch {
 
 /**
  * Watches the store of the context until the scope ends. Twice in each `silenceMillis`, it probes the store with a read
- * and with an empty commit.
+ * and with an empty commit. It begins no probe while `isIdle`, but goes on with one that has no answer yet.
  */
-export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
+export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts, isIdle = () => false) {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const read = Effect.suspend(() => backend.read({ keys: [], ranges: [] }))
@@ -45,13 +45,14 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
         return !error.isRetryable
       }
     }),
-    timeouts
+    timeouts,
+    isIdle
   )
   // A store may still answer reads, from a cache or a replica, while its commits hang. This one writes nothing.
   const emptyCommit = Effect.flatMap(read, ({ version }) =>
     backend.commit([{ id: undefined, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }])
   )
-  const commits = yield* missedChecksOf(Effect.as(Effect.ignore(emptyCommit), true), timeouts)
+  const commits = yield* missedChecksOf(Effect.as(Effect.ignore(emptyCommit), true), timeouts, isIdle)
   const lost = () => (reads() >= checksPerSilence ? refusal : undefined)
   const unlessLost = <A>(call: () => Effect.Effect<A, StoreError>) =>
     lost() === undefined ? call() : Effect.fail(refusal)
@@ -72,7 +73,7 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
  * Repeats a probe in the background. Returns a function that tells for how many intervals of `checkMillis` the present
  * probe has been without an answer.
  */
-const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silenceMillis }: Timeouts) => {
+const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silenceMillis }: Timeouts, isIdle: () => boolean) => {
   let missedChecks = 0
   const count = Effect.forever(
     Effect.delay(
@@ -84,7 +85,8 @@ const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silen
     yes ? Effect.void : Effect.delay(untilAnswered, checkMillis)
   )
   const round = Effect.map(Effect.raceFirst(untilAnswered, count), () => void (missedChecks = 0))
-  const rounds = Effect.forever(Effect.delay(Effect.ignoreCause(round), silenceMillis / 2))
+  const unlessIdle = Effect.suspend(() => (isIdle() ? Effect.void : Effect.ignoreCause(round)))
+  const rounds = Effect.forever(Effect.delay(unlessIdle, silenceMillis / 2))
   return Effect.as(Effect.forkScoped(rounds), () => missedChecks)
 }
 
