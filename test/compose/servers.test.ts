@@ -170,7 +170,8 @@ const office = { visits, letters, takeLater, requeueLater }
 
 /** Serves `office` from the `Store` of the context. Returns a function that runs an effect as a user. */
 const serveOffice = Effect.fnUntraced(function* (audit: boolean) {
-  for (const user of ["ada", "bob"]) yield* Rights.rights.set(user, { write: ["*"], functions: ["takeLater", "requeueLater"] })
+  for (const user of ["ada", "bob"])
+    yield* Rights.rights.set(user, { write: ["*"], functions: ["takeLater", "requeueLater"] })
   const server = yield* Layer.build(StoreServer.layerWith(office, { port: 0, users: tokens, audit }))
   const url = `weft://${Context.get(server, SocketServer.SocketServer).address}`
   return (user: keyof typeof tokens) => Effect.provide(Client.layer(office, url, { token: tokens[user] }))

@@ -126,7 +126,10 @@ describe("two services whose members have the same names", () => {
       const [first, second] = [yield* serve(billing), yield* serve(billing)]
       const subscribed = (text: string) => Effect.tap(remote.topic.subscribe("s"), remote.topic.publish(text))
       const reader = yield* Effect.provideContext(subscribed("ours"), yield* Layer.build(first.client))
-      const handled = Effect.andThen(subscribed("theirs"), reader.process(({ value }) => remote.settings.set("k", value)))
+      const handled = Effect.andThen(
+        subscribed("theirs"),
+        reader.process(({ value }) => remote.settings.set("k", value))
+      )
       yield* Effect.provide(Effect.andThen(handled, reader.remove), second.client)
       expect(yield* second.local(billing.settings.values())).toEqual(["ours"])
       expect(yield* first.local(billing.topic.subscriptions)).toEqual([])
@@ -166,6 +169,9 @@ describe("which client gets a write", () => {
   const billing = { settings, invoices }
   const shipping = { settings: settingsOf(), parcels: DCounter.make("parcels") }
   const sharing = { settings, parcels: shipping.parcels }
+  const declared = { settings: Api.map("settings", { key: value, value }) }
+  const twin = Api.implement(declared, { settings: settingsOf() })
+  Api.implement(declared, billing)
 
   /** The record of the handle, those of the outer and the inner client, and who has the write or what the error says. */
   const rows: Record<string, readonly [{ readonly settings: typeof settings }, object | undefined, object, string]> = {
@@ -177,6 +183,8 @@ describe("which client gets a write", () => {
     "some members of a record": [{ settings }, billing, shipping, "outer"],
     "a client of some members": [billing, { settings }, shipping, "outer"],
     "declarations of its record": [billing, Api.of(billing), shipping, "outer"],
+    "declarations that its record implements": [billing, declared, shipping, "outer"],
+    "only another record that implements its declarations": [billing, undefined, twin, "is of another record"],
     "only a record with the same names": [
       billing,
       undefined,

@@ -31,6 +31,7 @@ import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
+import { implemented } from "./client/records.ts"
 import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/stubs.ts"
 import { counterKind } from "./collections/counter.ts"
@@ -57,15 +58,20 @@ export type { Declaration, Declarations } from "./collections/Kind.ts"
 type Served<A extends Declarations> = { readonly [N in keyof A]: NonNullable<A[N]["~handle"]> }
 
 /**
- * Returns `collections` unchanged. Its purpose is the type check: it compiles only if the server's record has
- * everything that `_api` declares, with the same types.
+ * Returns `collections` unchanged. It compiles only if the server's record has everything that `api` declares, with the
+ * same types. From then on, a client of either record also serves the remote handles of the other.
  */
 export const implement = <A extends Declarations, C>(
-  _api: A,
+  api: A,
   // The check is in this type and not in a constraint of `C`. The compiler would otherwise infer the stores of the
   // collections from that constraint.
   collections: C & NoInfer<[C] extends [Served<A>] ? unknown : Served<A>>
-): C => collections
+): C => {
+  for (const [tag, handle] of Object.entries(collections as Readonly<Record<string, object>>)) {
+    if (tag in api) implemented.set(handle, [...(implemented.get(handle) ?? []), api[tag]!])
+  }
+  return collections
+}
 
 /** Makes the handles of a client. Every operation is a call over `Remote`, which `BrowserClient.layer` provides. Pure. */
 export const remote = <const A extends Declarations>(api: A): Client<A> =>

@@ -80,14 +80,15 @@ export const beginEventually = <R>(
 const firstTry = <R>(engine: Engine, { duty, ofRetries, transaction }: Work<R>): Effect.Effect<void, never, R> =>
   Effect.matchEffect(transaction, {
     onSuccess: () => Effect.void,
-    onFailure: (error) => Effect.withFiber(({ context }) => {
-      const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
-      const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
-      const ofCaller = engine.audit?.callerOf(context) ?? Context.empty()
-      const fiber = engine.forkWith(Context.merge(engine.context, ofCaller), Effect.ignore(retries))
-      if (duty === "requeue") engine.grace.addRequeue(fiber)
-      return Effect.void
-    })
+    onFailure: (error) =>
+      Effect.withFiber(({ context }) => {
+        const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
+        const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
+        const ofCaller = engine.audit?.callerOf(context) ?? Context.empty()
+        const fiber = engine.forkWith(Context.merge(engine.context, ofCaller), Effect.ignore(retries))
+        if (duty === "requeue") engine.grace.addRequeue(fiber)
+        return Effect.void
+      })
   })
 
 /**

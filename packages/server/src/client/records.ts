@@ -11,7 +11,7 @@ export interface RecordIdentity {
   /** The key under which Effect's context has the connection of this record. */
   readonly key: string
   /** The collections, functions and declarations, by their tags. */
-  readonly handles: ReadonlyMap<string, unknown>
+  readonly handles: ReadonlyMap<string, object>
 }
 
 /** The member from which a remote handle was made. */
@@ -22,15 +22,21 @@ export interface Origin {
 
 export const keyPrefix = `@weft/${weftVersion}/remote/`
 
-const made = sharedByCopies("records", () => ({ count: 0 }))
+const made = sharedByCopies("records", () => ({ count: 0, implemented: new WeakMap<object, ReadonlyArray<object>>() }))
 
 export const identityOf = (handles: RecordIdentity["handles"]): RecordIdentity => ({
   key: keyPrefix + made.count++,
   handles
 })
 
+/** For each real handle, the declarations that `Api.implement` has paired it with. */
+export const { implemented } = made
+
+const isSame = (a: object, b: object): boolean =>
+  a === b || implemented.get(a)?.includes(b) === true || implemented.get(b)?.includes(a) === true
+
 const isSubset = (a: RecordIdentity, b: RecordIdentity): boolean =>
-  [...a.handles].every(([tag, handle]) => b.handles.get(tag) === handle)
+  [...a.handles].every(([tag, handle]) => b.handles.has(tag) && isSame(handle, b.handles.get(tag)!))
 
 /** The ways in which the record of a connection can be that of a handle, the closest first. */
 export const matches: ReadonlyArray<(origin: Origin, other: RecordIdentity) => boolean> = [
@@ -47,7 +53,7 @@ export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
 
 const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
 
-const advice = "Make the client and the remote handles from the same constant. Equal names are not enough"
+const advice = "Provide a client with the same record as the remote handles, not only the same names"
 
 /** `provided` are the records that have a client. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>

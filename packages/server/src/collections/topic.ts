@@ -115,7 +115,10 @@ const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>)
         Stream.filter(listen("messages", options), (each) => each._tag === "Message"),
         ({ message }) => message
       ),
-    subscribe: (name, options) => Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) => subscription(remote, name)),
+    subscribe: (name, options) =>
+      Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) =>
+        subscription(remote, name)
+      ),
     subscriptions: send("subscriptions", {}),
     values: (page) => send("values", page),
     trim: (to) => send("trim", { to })

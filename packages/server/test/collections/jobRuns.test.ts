@@ -70,9 +70,10 @@ it("an older client does not go on from a checkpoint of which it would see only 
         jobs: DJobs.make("jobs", { value: Schema.Int, checkpoint, retry: Schedule.recurs(0) })
       })
       const newer = jobsOf(Schema.Struct({ ...row, sum: Schema.optionalKey(Schema.Int) }))
-      const older = Collections.remote(jobsOf(Schema.Struct(row)))
+      const collections = jobsOf(Schema.Struct(row))
+      const older = Collections.remote(collections)
       const { client, local } = yield* twoServers(newer)
-      const { use } = yield* client()
+      const { use } = yield* client({ collections })
       const resumeFrom = (checkpoint: object) => {
         const save = newer.jobs.process((_, run) => Effect.andThen(run.saveCheckpoint(checkpoint), run.postpone(0)))
         return Effect.andThen(

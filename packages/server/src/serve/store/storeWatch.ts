@@ -73,7 +73,11 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts, isIdl
  * Repeats a probe in the background. Returns a function that tells for how many intervals of `checkMillis` the present
  * probe has been without an answer.
  */
-const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silenceMillis }: Timeouts, isIdle: () => boolean) => {
+const missedChecksOf = (
+  isAnswered: Effect.Effect<boolean>,
+  { checkMillis, silenceMillis }: Timeouts,
+  isIdle: () => boolean
+) => {
   let missedChecks = 0
   const count = Effect.forever(
     Effect.delay(
