@@ -53,11 +53,11 @@ export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
 
 const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
 
-const advice = "Provide a client with the same record as the remote handles, not only the same names"
+const advice = "Give the Layer the same record object as the remote handles"
 
 /** `provided` are the records that have a client. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>
-  notSent(tag, `the client's Layer has no such member, or is of another record: ${shown(provided)}. ${advice}`)
+  notSent(tag, `the client's Layer is of another record: ${shown(provided)}. ${advice}`)
 
 export const severalConnections = (tag: string, fitting: ReadonlyArray<RecordIdentity>): StoreError =>
   notSent(tag, `it fits several clients: ${shown(fitting)}. ${advice}`)
