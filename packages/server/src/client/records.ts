@@ -11,9 +11,7 @@ export interface RecordIdentity {
   /** The key under which Effect's context has the connection of this record. */
   readonly key: string
   /** The collections, functions and declarations, by their tags. */
-  readonly handles: ReadonlyMap<string, unknown>
-  /** The tag, the name and the store of each member. */
-  readonly names: string
+  readonly handles: ReadonlyMap<string, object>
 }
 
 /** The member from which a remote handle was made. */
@@ -24,24 +22,27 @@ export interface Origin {
 
 export const keyPrefix = `@weft/${weftVersion}/remote/`
 
-const made = sharedByCopies("records", () => ({ count: 0 }))
+const made = sharedByCopies("records", () => ({ count: 0, implemented: new WeakMap<object, ReadonlyArray<object>>() }))
 
-export const identityOf = (handles: RecordIdentity["handles"], names: ReadonlyArray<string>): RecordIdentity => ({
+export const identityOf = (handles: RecordIdentity["handles"]): RecordIdentity => ({
   key: keyPrefix + made.count++,
-  handles,
-  names: [...names].sort().join()
+  handles
 })
 
+/** For each real handle, the declarations that `Api.implement` has paired it with. */
+export const { implemented } = made
+
+const isSame = (a: object, b: object): boolean =>
+  a === b || implemented.get(a)?.includes(b) === true || implemented.get(b)?.includes(a) === true
+
 const isSubset = (a: RecordIdentity, b: RecordIdentity): boolean =>
-  [...a.handles].every(([tag, handle]) => b.handles.get(tag) === handle)
+  [...a.handles].every(([tag, handle]) => b.handles.has(tag) && isSame(handle, b.handles.get(tag)!))
 
 /** The ways in which the record of a connection can be that of a handle, the closest first. */
 export const matches: ReadonlyArray<(origin: Origin, other: RecordIdentity) => boolean> = [
   ({ record }, other) => record === other,
   // A module may name only the members that it uses: `Collections.remote({ users })`.
-  ({ record, tag }, other) => other.handles.has(tag) && (isSubset(record, other) || isSubset(other, record)),
-  // A hot reload or a second bundle evaluates the module of a record again.
-  ({ record }, other) => record.names === other.names
+  ({ record, tag }, other) => other.handles.has(tag) && (isSubset(record, other) || isSubset(other, record))
 ]
 
 export const belongsTo = (origin: Origin, other: RecordIdentity): boolean => matches.some((it) => it(origin, other))
@@ -52,11 +53,11 @@ export const shown = (records: ReadonlyArray<RecordIdentity>): string =>
 
 const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} was not sent: ${why}`)
 
-const advice = "Provide a client with the same record as the remote handles"
+const advice = "Give the Layer the same record object as the remote handles"
 
 /** `provided` are the records that have a client. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<RecordIdentity>): StoreError =>
-  notSent(tag, `the client's Layer has no such member, or is of another record: ${shown(provided)}. ${advice}`)
+  notSent(tag, `the client's Layer is of another record: ${shown(provided)}. ${advice}`)
 
 export const severalConnections = (tag: string, fitting: ReadonlyArray<RecordIdentity>): StoreError =>
   notSent(tag, `it fits several clients: ${shown(fitting)}. ${advice}`)
