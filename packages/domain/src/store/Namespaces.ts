@@ -30,7 +30,8 @@ export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
   /**
    * What runs on each store, such as a server, workers and workflows: a Layer, or a function that returns one for a
    * name. It is built fresh each time a namespace opens, and closed before its store. Its own work does not keep the
-   * namespace open. Provide what namespaces share, such as a pool, to the class's `layer` instead.
+   * namespace open. Provide what namespaces share, such as a pool, to the class's `layer` instead. What it logs
+   * has the name in the annotation `namespace`.
    */
   readonly layer?: LayerOption<K, S, E2, R2> | undefined
   /** How long an unused namespace stays open. Default: it closes at once. */
@@ -56,6 +57,8 @@ const make = Effect.fnUntraced(function* <K, E, R, S, E2, R2>(options: Options<K
         // A `LayerMap` keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this
         // fiber, so another one does it.
         Effect.tapCause(() => Effect.forkDetach(map.invalidate(name), { startImmediately: true })),
+        // All namespaces have the same queues and functions, so only this tells their logs apart.
+        Effect.annotateLogs("namespace", name),
         // A `LayerMap` adds the services of the first caller, such as its request, its locks or its transaction.
         Effect.setContext(context)
       )

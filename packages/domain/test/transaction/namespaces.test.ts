@@ -1,8 +1,8 @@
 /** The option `layer` of `Namespaces`. */
-import { Context, Duration, Effect, Layer, Option } from "effect"
+import { Context, Duration, Effect, Layer, Logger, Option, References, Schema } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend, DCounter, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { Backend, DCounter, DJobs, Namespaces, Store, type StoreError } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 class Pool extends Context.Service<Pool, string>()("Pool") {}
@@ -67,6 +67,25 @@ describe("the Layer of a namespace", () => {
       expect(events).toEqual(["layer", "store", "layer", "store"])
     })
     await new Sim().run(Effect.provide(test, Tenants.layer))
+  })
+
+  it("names its namespace in what its workers log, but leaves the logs of callers alone", async () => {
+    const jobs = DJobs.make("jobs", { value: Schema.String })
+    const layer = Layer.effectDiscard(Effect.forkScoped(jobs.worker((text) => Effect.log(text))))
+    class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
+    const logged: Array<unknown> = []
+    const logger = Logger.make(({ fiber, message }) => {
+      logged.push([message, fiber.getRef(References.CurrentLogAnnotations)["namespace"]])
+    })
+    const work = Effect.all([Effect.log("caller"), jobs.add("worker"), Effect.sleep("1 second")])
+    const test = Effect.forEach(["a", "b"], (name) => Effect.provide(work, Tenants.get(name)))
+    await new Sim().run(test.pipe(Effect.provide(Tenants.layer), Effect.provide(Logger.layer([logger]))))
+    expect(logged).toEqual([
+      [["caller"], undefined],
+      [["worker"], "a"],
+      [["caller"], undefined],
+      [["worker"], "b"]
+    ])
   })
 
   it("closes at the same time as those of the others", async () => {

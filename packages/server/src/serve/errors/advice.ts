@@ -14,7 +14,7 @@ const advising = (text: string) => {
 }
 
 export const asFunction = advising(
-  "A server's function is one transaction as a whole. For work that must happen, add a job with a result, and let the client wait for it. For a lock, let the client take it around its call. To run in a partition, give the function the option `partition`. For anything else, write an RPC of your own, which can call the function."
+  "A server's function is one transaction as a whole. For work that must happen, add a job with a result to a queue of the same store, and let the client wait for it. For a lock, let the client take it around its call. To run in a partition, give the function the option `partition`. For anything else, write an RPC of your own, which can call the function."
 )
 
 export const asQuery = advising(
