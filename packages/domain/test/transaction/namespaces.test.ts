@@ -79,7 +79,7 @@ describe("the Layer of a namespace", () => {
     })
     const work = Effect.all([Effect.log("caller"), jobs.add("worker"), Effect.sleep("1 second")])
     const test = Effect.forEach(["a", "b"], (name) => Effect.provide(work, Tenants.get(name)))
-    await new Sim().run(test.pipe(Effect.provide(Tenants.layer), Effect.provide(Logger.layer([logger]))))
+    await new Sim().run(Effect.provide(test, Layer.provideMerge(Tenants.layer, Logger.layer([logger]))))
     expect(logged).toEqual([
       [["caller"], undefined],
       [["worker"], "a"],
