@@ -64,7 +64,7 @@ class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend:
 /** A service that keeps the `Store` on which it was built. */
 class Repository extends Context.Service<Repository, { readonly add: Step }>()("Repository") {}
 
-const counts = DCounter.byKey("counts", { key: Schema.String })
+const counts = DCounter.byKey("counts", { key: Schema.String, partitionBy: "local" })
 const bills = DCounter.make("bills", { store: Billing })
 const value = Schema.Int
 const [list, queue, topic] = [

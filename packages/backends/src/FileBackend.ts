@@ -10,6 +10,7 @@
  * A commit writes one row and waits for one sync. Commits that arrive during a sync share the next one. A read checks
  * for new commits of other processes (about 2 microseconds). Then it is served from memory or with one query.
  */
+import { existsSync } from "node:fs"
 import * as Clock from "effect/Clock"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
@@ -42,6 +43,7 @@ import { defaultFlushCells } from "./internal/file/UnflushedCells.ts"
 import { defaultPollMillis } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
+import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
 export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
@@ -140,6 +142,7 @@ const options: Config.Config<Options> = Config.all({
  */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
+  if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
   const limits = MachineLimits.make(options.limits)
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))

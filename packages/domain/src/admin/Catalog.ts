@@ -228,7 +228,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DCounter":
       return { kind, handle: DCounter.make(name) }
     case "DCounterByKey":
-      return { kind, handle: DCounter.byKey(name, { key: parts }) }
+      return { kind, handle: DCounter.byKey(name, { key: parts, partitionBy: "local" }) }
     case "DDoc":
       return { kind, handle: DDoc.make(name, { value, initial: {} }) }
     case "DJobs":

@@ -20,6 +20,7 @@ import * as Changes from "./base/Changes.ts"
 import { Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
+import { type PartitionBy, Placement } from "./base/Placement.ts"
 import { CounterCells } from "./counters/CounterCells.ts"
 import { checkInteger, CountersImpl } from "./counters/CountersImpl.ts"
 import type { ByKey } from "./counters/CounterTypes.ts"
@@ -200,15 +201,18 @@ export const byKey = <KS extends Schema.Constraint, Id = Store>(
     readonly key: KS & Check<KS>
     /** How long a counter lives after its first addition. That addition can override it. Default: forever. */
     readonly timeToLive?: Duration.Input | undefined
+    /** Says in which of the `Partitions` a counter lives, as for `DMap.make`. A single store ignores it. */
+    readonly partitionBy?: PartitionBy<KS["Type"]> | undefined
     readonly store?: StoreKey<Id> | undefined
   }
 ): ByKey<KS["Type"], Id> => {
-  checkFeatures("DCounter.byKey", options, ["timeToLive"])
+  checkFeatures("DCounter.byKey", options, ["partitionBy", "timeToLive"])
   const { store, timeToLive } = options
   const key = new KeyOf<KS["Type"]>(options.key, `counters ${JSON.stringify(name)}`)
   const cells = new CounterCells({ name, key, store, timeToLive })
+  const placement = new Placement(key, options.partitionBy)
   const description = { kind: "DCounterByKey", base: cells.base, store, key: options.key, counterCells: cells } as const
-  return withDescription(new CountersImpl(cells, key), description)
+  return withDescription(new CountersImpl(cells, key, placement), { ...description, placement })
 }
 
 class Impl implements DCounter<any> {

@@ -194,8 +194,8 @@ export interface PartitionsClass<
    *
    * - Errors: `InvalidInput`, before anything is written, with a list of all that is neither placed nor named in
    *   `leave`. Jobs, workflows, stored outcomes, tuple spaces, latches and barriers can't be placed. Also `InvalidInput`
-   *   if two partitions of the source have the same key of a map, or if it notices a writer.
-   * - Cost: reads the source three times, and writes each entry once. Indexes are built at their first use.
+   *   if two partitions of the source have the same key of a map, or if a process writes to the source meanwhile.
+   * - Cost: reads the source twice, and writes each entry once. Indexes are built at their first use.
    */
   readonly copyFrom: <E2, R2, const C extends Collections = [], const P extends Collections = []>(
     source: Layer.Layer<Backend, E2, R2> | { readonly "~wholeSet": WholeSet<E2, R2> },

@@ -48,6 +48,10 @@ type WithFiles<E, R> = Effect.Effect<Summaries, E | StoreError | PlatformError, 
 /** The partitions that a restore works on at the same time. Each needs a few megabytes. */
 const several = { concurrency: 16 }
 
+/** A restore that fails while it closes or opens the partitions leaves some open, which then count as not empty. */
+const halfRestored =
+  "some or all partitions are closed. Stop your processes, because what they write to the others will be lost. Run it again with `replace`"
+
 const fileOf = (directory: string, index: number): string => `${directory}/${index}.backup`
 
 /** Returns the `onProgress` of each partition, which passes the sum over all partitions on. */
@@ -170,7 +174,7 @@ export class WholeSet<E, R> {
       // No relay may go between a restored partition and one that is not restored yet. So each step ends in all
       // partitions before the next begins.
       for (const step of ["close", "fill", "open"] as const)
-        yield* whileClosed(Effect.forEach(restores, (restore) => restore[step], several))
+        yield* whileClosed(Effect.forEach(restores, (restore) => restore[step], several), halfRestored)
       return summaries
     }).pipe(Effect.scoped, asRestore)
   }

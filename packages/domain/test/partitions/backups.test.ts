@@ -1,6 +1,9 @@
 /** The backup and the restore of all partitions, each in one chosen order of events. In simulated time. */
 import { assert, describe, it } from "vitest"
 import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import { denied } from "../../src/backend/errors.ts"
+import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import { restoreMarker } from "../../src/core/SystemKeys.ts"
 import { Backend, Backup, DJobs, Partitions, Store } from "../../src/index.ts"
 import { pauses } from "../../src/partitions/ArrivalPause.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
@@ -167,6 +170,28 @@ describe("a restore", () => {
     })
     return simulate(Effect.provide(test, Shards.layer))
   })
+
+  it("gives an advice that works if it fails while it opens the partitions", () =>
+    simulate(
+      Effect.gen(function* () {
+        const [old, fresh] = [setUp(), setUp()]
+        const files = yield* Effect.provide(Effect.andThen(old.send(1), old.backup), old.Shards.layer)
+        const isOpening = ({ writes }: CommitRequest) =>
+          writes.some((write) => write._tag === "Delete" && write.key === restoreMarker)
+        const failing = Effect.map(Backend, (store): Backend["Service"] => ({
+          ...store,
+          commit: (requests) =>
+            requests.some(isOpening) ? Effect.delay(Effect.fail(denied("Not now")), 100) : store.commit(requests)
+        }))
+        const backend = (index: number) =>
+          Layer.provide(Layer.effect(Backend, index === 1 ? failing : Backend), fresh.servers.layer(String(index)))
+        class Failing extends Partitions.Service<Failing>()("Failing", { count: 2, backend }) {}
+        const first = Failing["~wholeSet"].restoreFrom((index) => Stream.fromIterable(files[index]!))
+        assert.include((yield* Effect.flip(first)).message, "Run it again with `replace`")
+        yield* fresh.restore(files)
+        assert.deepStrictEqual(yield* fresh.work, [1])
+      })
+    ))
 
   it("fills empty stores, opens none before all are filled, and goes on after a kill", () =>
     simulate(

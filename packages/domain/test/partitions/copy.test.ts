@@ -1,8 +1,11 @@
 /** `copyFrom` places each entry, lists what it can't place, and goes on after a kill. */
 import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
+import * as InboxCells from "../../src/core/InboxCells.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
 import { Partitions, Store } from "../../src/index.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
@@ -57,7 +60,7 @@ it("copies a store into 3 partitions, and these into 5", () =>
         onProgress: ({ entries, phase, total }) => Effect.sync(() => entries === total && phases.add(phase))
       })
       assert.deepStrictEqual(copied, { balances: 40, history: 40, logins: 40, motto: 1, orders: 40, visits: 1 })
-      assert.deepStrictEqual([...phases], ["copy", "verify"])
+      assert.deepStrictEqual([...phases], ["copy"])
       yield* Effect.provide(Bank.all(visits.add(1)), Bank.layer)
 
       const Larger = servers.partitions(5, (index) => `larger ${index}`)
@@ -94,14 +97,14 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
       const topic = DTopic.make("topic", { value: Int })
       const file = DBytes.make("file")
       const note = DRef.make("note", { value: Text, initial: "" })
-      const hits = DCounter.byKey("hits", { key: Text, timeToLive: "1 hour" })
+      const hits = DCounter.byKey("hits", { key: Text, timeToLive: "1 hour", partitionBy: "local" })
       yield* inOld(
         Effect.all([before.set(1, "5"), prices.set(2, 6), queue.offer(1, { delay: "1 hour" }), queue.offer(2)])
       )
       yield* inOld(Effect.all([topic.publish(1), file.write(0, new Uint8Array(9).fill(1)), hits.add("a", 2)]))
       yield* inOld(note.set("x".repeat(200_000)))
       const seen: Array<number> = []
-      yield* Bank.copyFrom(old, { byEntry: [[prices, ([, price]) => seen.push(price)]], byName: (name) => name })
+      yield* Bank.copyFrom(old, { byEntry: [[prices, ([, price]) => seen.push(price)]], byName: (name) => name, keepWhole: () => true })
       assert.deepStrictEqual(seen.slice(0, 2), [5, 6])
       const exported = Stream.runCollect(Archive.export([prices, queue, topic, file, note, hits]))
       assert.deepStrictEqual(yield* inAll(exported), [yield* inOld(exported)])
@@ -126,7 +129,7 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
       assert.match(message, /workflows[^]*jobs[^]*a DRef[^]*stored outcomes/)
       const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
       assert.include(yield* messageOf(wrong), "`partitionBy`")
-      assert.include(yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5 })), "no partition for")
+      assert.include(yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5, keepWhole: () => true })), "no partition for")
       assert.include(yield* messageOf(Bank.copyFrom(servers.layer("typo"), {})), "is empty")
       // A start that has written nothing does not spoil the partitions.
       assert.deepStrictEqual(yield* inAll(balances.size), [0, 0])
@@ -146,7 +149,7 @@ it("never lets one partition's data replace another's, and lists the jobs that `
       servers.down.add("1")
       yield* inBank(send)
       servers.down.clear()
-      const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { byName: () => 1, leave })
+      const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { byName: () => 1, keepWhole: () => true, leave })
       assert.match(yield* messageOf(copy()), /"mails[^]*"motto": a DRef of which several/)
       assert.include(yield* messageOf(Larger.copyFrom(servers.layer("0"), {})), "one of several partitions")
       const ran = Effect.timeoutOption(
@@ -169,7 +172,7 @@ it("notices a writer, keeps running processes out, and writes nothing twice", ()
       assert.deepStrictEqual(yield* read, Option.none())
       const onProgress = ({ phase }: Partitions.CopyProgress) =>
         phase === "copy" ? Effect.orDie(Effect.asVoid(inOld(logins.add(1)))) : Effect.void
-      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, onProgress })), 'has written to ["logins"]')
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, onProgress })), 'has written to "logins"')
       assert.include(yield* messageOf(read), "is being filled by copyFrom")
       const inPartition = Effect.provide(Store.layer(servers.layer(`${Partitions.indexOf(3, 2)}`)))
       const stored = yield* inPartition(balances.getVersioned(3))
@@ -180,5 +183,67 @@ it("notices a writer, keeps running processes out, and writes nothing twice", ()
         Option.getOrThrow(yield* inOld(balances.getVersioned(3))).version
       )
       assert.deepStrictEqual(yield* read, Option.some(3))
+    })
+  ))
+
+it("notices a writer of any kind of collection, but no expiry and no writer of what stays behind", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inAll, inOld, old } = yield* setUp(2, 4)
+      const queue = DQueue.make("queue", { value: Int })
+      const topic = DTopic.make("topic", { value: Int })
+      const hits = DCounter.byKey("hits", { key: Int, partitionBy: (key) => key })
+      const copyDuring = (write: Effect.Effect<unknown, unknown, Store>) =>
+        Bank.copyFrom(old, {
+          collections: [...collections, hits],
+          byName: () => ({ index: 0 }),
+          leave: ["motto"],
+          onProgress: ({ collection, phase }) =>
+            phase === "copy" && collection === "balances" ? Effect.orDie(Effect.asVoid(inOld(write))) : Effect.void
+        })
+      const writes = {
+        queue: queue.offer(1),
+        topic: topic.publish(1),
+        hits: hits.add(1, 1),
+        logins: logins.add(1, { timeToLive: "1 hour" })
+      }
+      for (const [name, write] of Object.entries(writes))
+        assert.include(yield* messageOf(copyDuring(write)), `has written to "${name}"`)
+      yield* copyDuring(Effect.andThen(motto.set("thrift"), Effect.sleep("2 hours")))
+      assert.deepStrictEqual((yield* inAll(hits.entries())).flat(), [[1, 1]])
+    })
+  ))
+
+it("notices a writer in its own process", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      const [Bank, Larger] = [servers.partitions(2), servers.partitions(3, (index) => `larger ${index}`)]
+      const inBank = Effect.provide(yield* Layer.build(Bank.layer))
+      const write = Effect.orDie(inBank(Effect.provide(balances.set(1, 1), Bank.get(1))))
+      yield* write
+      const copy = Larger.copyFrom(Bank, { collections, onProgress: () => write })
+      assert.include(yield* messageOf(inBank(copy)), 'has written to "balances"')
+    })
+  ))
+
+it("does not move a forgotten map into one partition", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, old } = yield* setUp(2, 4)
+      yield* inOld(orders.set("first", { customer: 1 }))
+      const message = yield* messageOf(Bank.copyFrom(old, { collections: [orders], byName: () => ({ index: 0 }) }))
+      assert.match(message, /"balances"[^]*"orders"[^]*`keepWhole`/)
+    })
+  ))
+
+it("leaves no job of SQL behind, even in a queue that no process has opened", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, old } = yield* setUp(2, 4)
+      const row = InboxCells.rowKey("mails", "waiting", encodePart("1"))
+      yield* inOld(Operation.make(Store, "insert", (tx) => tx.set(row, InboxCells.rowValue("{}"))))
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections })), 'SQL has added jobs to "mails"')
+      yield* Bank.copyFrom(old, { collections, leave: ["mails"] })
     })
   ))

@@ -85,8 +85,27 @@ it("a map or set must say where its entries live, but not in a single store", as
   await simulate(Effect.provide(Effect.all(callsOf(unused, set, foreign)), Store.layerMemory))
   assert.throws(() => callsWith("key" as never), /must be a function of the key, or "local"/)
   const shared = { key: Int, partitionBy: byKey }
-  assert.throws(() => DCounter.byKey("hits", shared), /Only maps and sets/)
+  assert.throws(() => DCounter.make("hits", shared as never), /Only maps, sets/)
 })
+
+it("counters by key say where they live, too", () =>
+  inPartition((unchecked) =>
+    Effect.gen(function* () {
+      const hits = DCounter.byKey("hits", { key: Int, partitionBy: byKey, timeToLive: "1 hour" })
+      const importOf = (key: number) =>
+        Effect.andThen(hits.add(key, 1), Stream.runCollect(Archive.export([hits]))).pipe(
+          Effect.provide(Store.layerMemory, { local: true }),
+          Effect.flatMap((lines) => Stream.runDrain(Archive.import([hits], Stream.fromIterable(lines))))
+        )
+      const calls = [hits.get(foreign), hits.add(foreign, 1), hits.addAndGet(foreign, 1), hits.reset(foreign)]
+      for (const call of [...calls, ...calls.map((each) => Tx.transact<unknown, unknown, Store>(each)), importOf(foreign)])
+        assert.include(yield* refusalOf(call), "belongs to partition 1")
+      assert.include(yield* refusalOf(DCounter.byKey("hits", { key: Int }).add(own, 1)), "the option `partitionBy`")
+      yield* importOf(own)
+      yield* Effect.andThen(unchecked(hits.add(foreign, 1)), hits.reset(foreign))
+      assert.deepStrictEqual(yield* hits.entries(), [[own, 1]])
+    })
+  ))
 
 it("misplaced entries can be found, indexed, migrated and removed, and they expire", () =>
   inPartition((unchecked) =>

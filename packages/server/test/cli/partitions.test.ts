@@ -1,5 +1,5 @@
 /** `weft backup`, `restore` and `problems` with `--module`, on partitions in files. */
-import { copyFileSync, rmSync, writeFileSync } from "node:fs"
+import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { Effect, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -39,6 +39,7 @@ it("backs up and restores all partitions, and refuses files of different backups
     Effect.gen(function* () {
       const { at, Bank, weft } = yield* setUp
       expect((yield* weft("backup", at("none"))).exitCode).toBe(1)
+      expect(existsSync(at("0.weft"))).toBe(false)
       yield* Effect.provide(Bank.all(note.set("monday")), Bank.layer)
       expect((yield* weft("backup", at("monday"), "--json")).printed).toMatch(/"partition":0.*\n.*"partition":1/)
       yield* Effect.provide(Bank.all(note.set("tuesday")), Bank.layer)
@@ -48,6 +49,13 @@ it("backs up and restores all partitions, and refuses files of different backups
       expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain("can't go with --store")
       expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
       expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "monday"])
+      const restoreOne = (...flags: ReadonlyArray<string>) =>
+        Effect.promise(() =>
+          runWeft({ WEFT_STORE: `file:${at("1.weft")}` })("restore", at("tuesday/1.backup"), "--replace", ...flags)
+        )
+      expect((yield* restoreOne()).errors).toContain("--partition 1")
+      expect((yield* restoreOne("--partition", "1")).exitCode).toBe(0)
+      expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "tuesday"])
       expect((yield* weft("restore", at("tuesday"), "--check")).exitCode).toBe(0)
       copyFileSync(at("monday/1.backup"), at("tuesday/1.backup"))
       expect((yield* weft("restore", at("tuesday"), "--check")).errors).toContain("from another backup")

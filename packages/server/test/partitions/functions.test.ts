@@ -1,5 +1,5 @@
 /** Functions that name their partition: one outcome, rights, the audit log, and what they refuse. */
-import { Clock, Effect, Fiber, Layer, Redacted, Schema } from "effect"
+import { Clock, Effect, Fiber, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { Partitions, Store } from "@weft/domain"
@@ -161,6 +161,25 @@ describe("a function with a partition", () => {
           log.flatMap(({ collections, user }) => (collections.includes("balances") ? [user] : []))
         )
         expect(users).toEqual([["shop"], ["shop"], ["shop"], []])
+      })
+    )
+  )
+
+  it.each([true, false])("ends a live query and a waiting call with their right (apart: %s)", (isApart) =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* world(tokens, { isOwnStoreApart: isApart })
+        const { use } = yield* client({ token: tokens.users.shop })
+        yield* local(Rights.rights.set("shop", { functions: ["balance", "whenRich"] }))
+        const waiting = yield* Effect.forkChild(reasonOf(use(remote.whenRich({ account: bob }))))
+        const seen: Array<number> = []
+        const follow = Stream.runForEach(remote.balance.live({ account: bob }), (n) => Effect.sync(() => seen.push(n)))
+        const live = yield* Effect.forkChild(reasonOf(use(follow)))
+        yield* until(() => seen.length > 0)
+        yield* local(Rights.rights.remove("shop"))
+        expect((yield* Fiber.join(live))._tag).toBe("Denied")
+        yield* local(bank.deposit({ account: bob, amount: 1 }))
+        expect((yield* Fiber.join(waiting))._tag).toBe("Denied")
       })
     )
   )

@@ -6,7 +6,7 @@ import * as Context from "effect/Context"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** Whether opening a store on PostgreSQL, Redis or Ceph may create it. */
+/** Whether opening a store may create it. */
 export const MayCreate = Context.Reference<boolean>("@weft/backends/MayCreate", { defaultValue: () => true })
 
 /** `label` names the store. */

@@ -4,6 +4,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { StoreError } from "../../backend/StoreError.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { NeedsEffect } from "../../schema/Codec.ts"
 import { Comparison, type Verdict } from "../../schema/Comparison.ts"
@@ -86,7 +87,8 @@ export class LineReader {
     }
     const key = Result.try(() => {
       const cell = layout.cellOf?.(line) ?? base.items
-      if (partition !== undefined) description.placement?.checkCell(partition, cell, base.items.length)
+      if (partition !== undefined)
+        description.placement?.checkCell(partition, base.items + encodePart(layout.keyOf!(line)), base.items.length)
       return cell
     })
     if (Result.isFailure(key)) return Effect.fail(`can't be stored: ${messageOf(key.failure)}`)

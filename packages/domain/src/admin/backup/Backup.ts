@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Store } from "../../store/Store.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
@@ -45,6 +46,11 @@ export interface BackupOptions<Id> extends Options<Id> {
 export interface RestoreOptions<Id> extends Options<Id> {
   /** Deletes everything that the store has. Without it, the store must be empty. */
   readonly replace?: boolean | undefined
+  /**
+   * The index of the partition, if the backup is one file of the backup of all `Partitions`. Such a file is refused
+   * without it. The other partitions keep their later commits, so jobs from and to this one may be lost or doubled.
+   */
+  readonly partition?: number | undefined
 }
 
 const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => store ?? (Store as StoreKey<any>)
@@ -137,10 +143,19 @@ export const restore = <E, R, Id = Store>(
   Effect.gen(function* () {
     const { onProgress, replace = false } = options
     const { close, fill, open, summary } = yield* prepareRestore(backup, storeOf(options), replace, onProgress)
+    if (summary.partition?.index !== options.partition) return yield* otherPartition(summary)
     yield* close
     yield* whileClosed(Effect.andThen(fill, open))
     return summary
   }).pipe(asRestore)
+
+const otherPartition = ({ partition }: Summary): StoreError =>
+  invalidInput(
+    partition === undefined
+      ? "The backup is that of a single store. Nothing was changed. Leave out `partition`"
+      : `The backup has only partition ${partition.index} of ${partition.count}. Nothing was changed. Restore all partitions together, by \`restore\` of their class or by --module. ` +
+          `To bring back this one alone, add \`partition: ${partition.index}\` or --partition ${partition.index}. Jobs from and to it may then be lost or doubled`
+  )
 
 /**
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an

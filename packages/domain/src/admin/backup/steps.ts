@@ -87,9 +87,12 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
 export const asRestore = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.provideService(Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)), Fences, [])
 
-/** Runs steps whose failure leaves a store closed. */
-export const whileClosed = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> =>
-  Effect.mapError(self, (error) => (StoreError.is(error) ? unfinished(error) : error))
+/** Runs steps whose failure leaves a store closed. `state` says that, and how to go on. */
+export const whileClosed = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  state = "no process can use the store. Run it again"
+): Effect.Effect<A, E | StoreError, R> =>
+  Effect.mapError(self, (error) => (StoreError.is(error) ? unfinished(error, state) : error))
 
 const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
 
@@ -97,8 +100,8 @@ const backupHasChanged = (): StoreError => corrupt("The backup had other bytes w
  * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
  * replaced.
  */
-const unfinished = (cause: StoreError): StoreError => {
+const unfinished = (cause: StoreError, state: string): StoreError => {
   const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
-  const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`
+  const message = `The restore is not complete, and ${state} when this is solved: ${why}`
   return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })
 }

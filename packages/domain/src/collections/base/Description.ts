@@ -33,7 +33,7 @@ export interface Description {
   readonly store: StoreKey<any> | undefined
   /** `DMap` and `DCounter.byKey`: Schema of the keys. `DSet`: Schema of the elements. */
   readonly key?: Schema.Constraint | undefined
-  /** `DMap` and `DSet`: in which partition each key lives. */
+  /** `DMap`, `DSet` and `DCounter.byKey`: in which partition each key lives. */
   readonly placement?: Placement<any> | undefined
   /** Schema of the values. */
   readonly value?: Schema.Constraint | undefined

@@ -1,5 +1,5 @@
 /**
- * Checks that a map or a set uses only keys of the present partition (`partitionBy`). Without this check, a call in the
+ * Checks that a keyed collection uses only keys of the present partition (`partitionBy`). Without this check, a call in the
  * wrong partition would find no entry, or make a second one, and would succeed.
  *
  * Only a store that `Partitions` provides knows which partition it is. In all others the check is one comparison.

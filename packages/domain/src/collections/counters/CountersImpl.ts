@@ -22,6 +22,7 @@ import { versioned } from "../../transaction/run/withVersion.ts"
 import type { Collection, SetOptions } from "../base/Collection.ts"
 import { type RangePage, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
+import type { Placement } from "../base/Placement.ts"
 import { type Counter, type CounterCells, maxKnownCounters } from "./CounterCells.ts"
 import type { ByKey } from "./CounterTypes.ts"
 
@@ -41,18 +42,22 @@ export class CountersImpl<K> implements ByKey<K, any> {
   readonly #base: Collection<number>
   readonly #cells: CounterCells
   readonly #key: KeyOf<K>
+  readonly #placement: Placement<K>
   /** For each engine, the counters that it has used. */
   readonly #known = new WeakMap<object, Map<Key, Counter>>()
 
-  constructor(cells: CounterCells, key: KeyOf<K>) {
+  constructor(cells: CounterCells, key: KeyOf<K>, placement: Placement<K>) {
     this.name = cells.base.name
     this.#base = cells.base
     this.#cells = cells
     this.#key = key
+    this.#placement = placement
   }
 
-  #counterOf({ store }: TxView, key: K): Counter {
+  #counterOf(tx: TxView, key: K, check: "check" | "checkRemoval" = "check"): Counter {
+    const { store } = tx
     const count = this.#key.encode(this.#base.items, key)
+    this.#placement[check](tx, key, count)
     let known = this.#known.get(store)
     if (known === undefined || known.size > maxKnownCounters) this.#known.set(store, (known = new Map()))
     let counter = known.get(count)
@@ -150,7 +155,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     })
   }
 
-  readonly reset = (key: K) => this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key)))
+  readonly reset = (key: K) => this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key, "checkRemoval")))
 
   readonly entries = (range?: Range<K>) => {
     const run = (tx: TxView, page: RangePage) => {

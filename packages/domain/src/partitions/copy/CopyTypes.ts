@@ -19,7 +19,7 @@ type EntryOf<C> =
 
 /** Options of `copyFrom`. For each collection of the source, `leave` counts first, and then the others in this order. */
 export interface CopyOptions<C extends Collections, P extends Collections> {
-  /** The maps and sets whose `partitionBy` is a function. */
+  /** The maps, sets and counters by key whose `partitionBy` is a function. */
   readonly collections?: C | undefined
   /**
    * Pairs of a collection and a function that returns the partition key of an entry, as in
@@ -28,6 +28,11 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
   readonly byEntry?: { readonly [I in keyof P]: readonly [P[I], (entry: EntryOf<P[I]>) => PartitionKey] } | undefined
   /** Returns where a whole collection goes: a partition key, the index of a partition, or `undefined` if you don't know. */
   readonly byName?: ((name: string) => PartitionKey | { readonly index: number } | undefined) | undefined
+  /**
+   * Returns whether `byName` may move a map, a set or counters by key into one partition. That is right only if their
+   * `partitionBy` is `"local"`, and one partition key owns all their entries. Default: only Weft's own, such as rights.
+   */
+  readonly keepWhole?: ((name: string) => boolean) | undefined
   /** The names of what stays behind. */
   readonly leave?: ReadonlyArray<string> | undefined
   /** Called after each page of entries. */
@@ -36,7 +41,7 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
 
 /** How far `copyFrom` is. It reads the source once in each phase. */
 export interface CopyProgress {
-  readonly phase: "check" | "copy" | "verify"
+  readonly phase: "check" | "copy"
   readonly collection: string
   /** The entries of all collections that this phase has handled. */
   readonly entries: number

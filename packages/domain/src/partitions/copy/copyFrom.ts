@@ -5,7 +5,7 @@
  * 2. It closes all new partitions (`marker.ts`), and begins an epoch above those of the source. So running processes
  *    notice the markers, and fencing tokens go on rising.
  * 3. It writes the collections (`fill.ts`).
- * 4. It reads the source again, and opens the partitions unless a writer has changed it.
+ * 4. It opens the partitions, unless a writer has changed the source since step 1 (`watchWriters.ts`).
  */
 import * as Array from "effect/Array"
 import * as Context from "effect/Context"
@@ -13,7 +13,6 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
-import { invalidInput } from "../../backend/errors.ts"
 import { Store } from "../../store/Store.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
@@ -21,8 +20,9 @@ import * as Markers from "../marker.ts"
 import type { WholeSet } from "../WholeSet.ts"
 import type { Collections, CopyOptions, CopyProgress, CopySummary } from "./CopyTypes.ts"
 import { checkpointsIn, fill } from "./fill.ts"
-import { byName, pagesOf } from "./Sources.ts"
+import { pagesOf } from "./Sources.ts"
 import { type Placed, routesOf, survey } from "./survey.ts"
+import { watchWriters } from "./watchWriters.ts"
 
 const unbounded = { concurrency: "unbounded" } as const
 
@@ -49,14 +49,6 @@ const fillAll = Effect.fnUntraced(function* (
     yield* fill(targets, collection, storedOf(name), pages)
   }
 })
-
-/** Returns the names of the collections that differ between two surveys. */
-const changedBetween = (before: ReadonlyArray<Placed>, after: ReadonlyArray<Placed>) => {
-  const [first, second] = [before, after].map((all) => new Map(all.map(({ digest, name }) => [name, digest])))
-  return [...new Set([...first!.keys(), ...second!.keys()])].filter(
-    (name) => (first!.get(name) ?? 0) !== (second!.get(name) ?? 0)
-  )
-}
 
 type Source<E> = Layer.Layer<Backend, E, any> | { readonly "~wholeSet": WholeSet<E, any> }
 
@@ -94,10 +86,10 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
     return (collection, more) =>
       onProgress({ phase, collection, entries: Math.min((entries += more), total ?? Infinity), total })
   }
-  const routes = yield* routesOf(options, count)
-  const routeOf = (name: string) => routes.get(name) ?? byName(name, options.byName, count)
+  const routeOf = yield* routesOf(options, count)
   const { close } = yield* Markers.prepareFill(targets)
-  const { placed } = yield* survey(sources, routeOf, leave, progressOf("check"))
+  const checks = yield* Effect.forEach(sources, (store) => watchWriters(store, leave), unbounded)
+  const { left, placed } = yield* survey(sources, routeOf, leave, progressOf("check"))
   const total = placed.reduce((sum, { entries }) => sum + entries, 0)
 
   yield* close
@@ -107,13 +99,8 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   )
   yield* fillAll(sources, targets, placed, progressOf("copy", total))
 
-  const after = yield* survey(sources, routeOf, leave, progressOf("verify", total))
-  const changed = changedBetween(placed, after.placed)
-  if (changed.length > 0)
-    return yield* invalidInput(
-      `A process has written to ${JSON.stringify(changed)} in the source during copyFrom. The new partitions stay closed. Stop all writers, and run the copy again`
-    )
+  yield* Effect.all(checks, unbounded)
   yield* Markers.endFill(targets)
   const copied = Object.fromEntries(placed.map(({ entries, name }) => [name, entries]))
-  return { copied, left: after.left } satisfies CopySummary
+  return { copied, left } satisfies CopySummary
 }, Effect.scoped)

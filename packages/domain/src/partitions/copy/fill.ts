@@ -36,7 +36,7 @@ interface Checkpoint extends Stored {
 const isValue = (field: unknown): field is Value => Predicate.hasProperty(field, "bytes")
 
 /** Returns the digest of some lines and one more. */
-export const digestAfter = (digest: number, line: Line): number => {
+const digestAfter = (digest: number, line: Line): number => {
   const textOf = (field: unknown) => encodePart((isValue(field) ? field.bytes : field) as Part)
   return murmur3(`${digest} ${Object.entries(line).flatMap(([name, field]) => [name, textOf(field)])}`)
 }

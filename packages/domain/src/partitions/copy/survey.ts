@@ -11,25 +11,23 @@ import type { KeySpan } from "../../store/scan.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { runIn } from "../marker.ts"
 import type { Collections, CopyOptions } from "./CopyTypes.ts"
-import { digestAfter } from "./fill.ts"
-import { byEntry, divisibleKinds, pagesOf, type Route, type Stored } from "./Sources.ts"
+import { byEntry, byName, divisibleKinds, pagesOf, type Route, type Stored } from "./Sources.ts"
 
 type Options = CopyOptions<Collections, Collections>
 
-/** A collection that the copy takes. `digest` covers the entries that only a writer can change. */
+/** A collection that the copy takes. */
 export interface Placed extends Stored {
   readonly route: Route
   readonly entries: number
-  readonly digest: number
 }
 
 /** The kinds whose content from several stores can be joined. Counters add up. */
 const joinableKinds = [...divisibleKinds, "DCounter"]
 
-/** The kinds that Weft changes by itself, when a lease, a period or the retention ends. */
-const restlessKinds = ["DCounterByKey", "DPriorityQueue", "DQueue", "DTopic"]
+/** The kinds that can have `partitionBy`. The source does not store that option. */
+const keyedKinds = ["DMap", "DSet", "DCounterByKey"]
 
-/** Returns the routes of the collections that the caller has given, by their names. */
+/** Returns the function that finds the route of a collection by the caller's options. */
 export const routesOf = Effect.fnUntraced(function* (options: Options, count: number) {
   const routes = new Map<string, Route>()
   const given = [...(options.byEntry ?? []), ...(options.collections ?? []).map((each) => [each, undefined] as const)]
@@ -44,7 +42,11 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
     if (typeof partitionBy === "function") routes.set(collection.name, byEntry(description, "key", partitionBy, count))
     else if (keyOf !== undefined) routes.set(collection.name, byEntry(description, "entry", keyOf as never, count))
   }
-  return routes
+  // In one partition, the entries of a map that the caller has forgotten would be out of reach of their keys.
+  const mayStayWhole = ({ kind, name }: Stored) =>
+    !keyedKinds.includes(kind) || name.startsWith("weft.") || options.keepWhole?.(name) === true
+  return (stored: Stored) =>
+    routes.get(stored.name) ?? (mayStayWhole(stored) ? byName(stored.name, options.byName, count) : undefined)
 })
 
 const collectionsOf = (store: StoreShape) =>
@@ -75,14 +77,12 @@ const measure = Effect.fnUntraced(function* (
   route: Route | undefined,
   onPage: (entries: number) => Effect.Effect<void>
 ) {
-  const found = { entries: 0, digest: 0, canJoin: true }
+  const found = { entries: 0, canJoin: true }
   let first: StoreShape | undefined
   yield* Stream.runForEach(pagesOf(stores, stored), (page) => {
     const { kind } = page.source.description
     found.entries += page.lines.filter((line) => !isBookkeeping(line)).length
     if (route === undefined) return Effect.void
-    const lasting = restlessKinds.includes(kind) ? [] : page.lines.filter((line) => !("expiresMillis" in line))
-    found.digest = lasting.reduce(digestAfter, found.digest)
     found.canJoin = (first ??= page.store) === page.store || joinableKinds.includes(kind)
     return Effect.andThen(route(page), onPage(page.lines.length))
   })
@@ -92,7 +92,7 @@ const measure = Effect.fnUntraced(function* (
 /** Reads all of the stores. Fails with `InvalidInput` if they have something that is neither placed nor to be left. */
 export const survey = Effect.fnUntraced(function* (
   stores: ReadonlyArray<StoreShape>,
-  routeOf: (name: string) => Route | undefined,
+  routeOf: (stored: Stored) => Route | undefined,
   leave: ReadonlyArray<string>,
   onPage: (collection: string, entries: number) => Effect.Effect<void>
 ) {
@@ -115,12 +115,12 @@ export const survey = Effect.fnUntraced(function* (
       continue
     }
     const work = workIn(stored, queues)
-    const route = work === undefined ? routeOf(name) : undefined
-    const { canJoin, digest, entries } = yield* measure(stores, stored, route, (count) => onPage(name, count))
+    const route = work === undefined ? routeOf(stored) : undefined
+    const { canJoin, entries } = yield* measure(stores, stored, route, (count) => onPage(name, count))
     if (entries === 0) continue
     if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that no option places`} (entries: ${entries})`)
     else if (!canJoin) unplaced.set(name, `a ${kind} of which several partitions have their own`)
-    else placed.push({ ...stored, route, entries, digest })
+    else placed.push({ ...stored, route, entries })
   }
   const lines = [...unplaced].flatMap(([name, what]) =>
     leave.includes(name) ? [] : `- ${JSON.stringify(name)}: ${what}`
@@ -128,6 +128,7 @@ export const survey = Effect.fnUntraced(function* (
   if (lines.length === 0) return { placed, left: [...unplaced.keys()] }
   return yield* invalidInput(
     `copyFrom can't place these:\n${lines.join("\n")}\nThe copy is not complete. Let jobs and workflows end in the source, ` +
-      "and place collections with `collections`, `byEntry` or `byName`. Name all that may stay behind in `leave`"
+      "and place collections with `collections`, `byEntry` or `byName`. " +
+      "`byName` moves a map, a set or counters by key into one partition, so these also need `keepWhole`. Name all that may stay behind in `leave`"
   )
 })

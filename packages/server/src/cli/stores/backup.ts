@@ -8,6 +8,7 @@ import * as Option from "effect/Option"
 import { PlatformError } from "effect/PlatformError"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
@@ -16,7 +17,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { hasCode } from "@weft/domain/internal/errors"
 import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "../common.ts"
-import { duration, toggle } from "../flags.ts"
+import { duration, optional, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
 import { module, onPartitions } from "../partitions.ts"
 import { progress } from "../progress.ts"
@@ -167,13 +168,16 @@ export const restore = Command.make(
     ...target,
     from: Argument.Path("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
     module,
+    partition: optional(Flag.Int("partition"), "Restores one file of a backup of all partitions: that with this index"),
     replace: toggle("replace", "Deletes everything that the store has. Otherwise it must be empty"),
     isCheck: toggle("check", "Only checks that the backup is complete and unchanged. Needs no store")
   },
-  ({ from, isCheck, json, module, replace, ...options }) => {
+  ({ from, isCheck, json, module, partition, replace, ...options }) => {
     let hasBegun = false
-    const state = () =>
-      hasBegun ? "The restore is not complete, and no process can use the store. Run it again" : "Nothing was changed"
+    const unfinished = Option.isSome(module)
+      ? "some or all partitions are closed. Stop your processes, and run it again with --replace"
+      : "no process can use the store. Run it again"
+    const state = () => (hasBegun ? `The restore is not complete, and ${unfinished}` : "Nothing was changed")
     return Effect.gen(function* () {
       const { size, type } = yield* (yield* FileSystem.FileSystem).stat(from)
       const isDirectory = type === "Directory"
@@ -181,9 +185,12 @@ export const restore = Command.make(
         return yield* refuse(
           "The backup of all partitions is a directory, and needs --module. That of one store is a file. Nothing was changed."
         )
+      if (isDirectory && Option.isSome(partition))
+        return yield* refuse("--partition is for one file and one store. Nothing was changed. Leave out --module.")
       const show = yield* showProgress(isDirectory ? undefined : Number(size))
       const optionsOf = (isInPlace: boolean) => ({
         replace,
+        partition: Option.getOrUndefined(partition),
         onProgress: (done: Backup.Progress) => {
           hasBegun = isInPlace && done.phase !== "verify"
           return show(done)
