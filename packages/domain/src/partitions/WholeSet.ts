@@ -174,7 +174,10 @@ export class WholeSet<E, R> {
       // No relay may go between a restored partition and one that is not restored yet. So each step ends in all
       // partitions before the next begins.
       for (const step of ["close", "fill", "open"] as const)
-        yield* whileClosed(Effect.forEach(restores, (restore) => restore[step], several), halfRestored)
+        yield* whileClosed(
+          Effect.forEach(restores, (restore) => restore[step], several),
+          halfRestored
+        )
       return summaries
     }).pipe(Effect.scoped, asRestore)
   }

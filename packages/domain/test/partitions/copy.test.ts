@@ -104,7 +104,11 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
       yield* inOld(Effect.all([topic.publish(1), file.write(0, new Uint8Array(9).fill(1)), hits.add("a", 2)]))
       yield* inOld(note.set("x".repeat(200_000)))
       const seen: Array<number> = []
-      yield* Bank.copyFrom(old, { byEntry: [[prices, ([, price]) => seen.push(price)]], byName: (name) => name, keepWhole: () => true })
+      yield* Bank.copyFrom(old, {
+        byEntry: [[prices, ([, price]) => seen.push(price)]],
+        byName: (name) => name,
+        keepWhole: () => true
+      })
       assert.deepStrictEqual(seen.slice(0, 2), [5, 6])
       const exported = Stream.runCollect(Archive.export([prices, queue, topic, file, note, hits]))
       assert.deepStrictEqual(yield* inAll(exported), [yield* inOld(exported)])
@@ -129,7 +133,10 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
       assert.match(message, /workflows[^]*jobs[^]*a DRef[^]*stored outcomes/)
       const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
       assert.include(yield* messageOf(wrong), "`partitionBy`")
-      assert.include(yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5, keepWhole: () => true })), "no partition for")
+      assert.include(
+        yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5, keepWhole: () => true })),
+        "no partition for"
+      )
       assert.include(yield* messageOf(Bank.copyFrom(servers.layer("typo"), {})), "is empty")
       // A start that has written nothing does not spoil the partitions.
       assert.deepStrictEqual(yield* inAll(balances.size), [0, 0])

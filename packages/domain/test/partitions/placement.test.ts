@@ -98,7 +98,11 @@ it("counters by key say where they live, too", () =>
           Effect.flatMap((lines) => Stream.runDrain(Archive.import([hits], Stream.fromIterable(lines))))
         )
       const calls = [hits.get(foreign), hits.add(foreign, 1), hits.addAndGet(foreign, 1), hits.reset(foreign)]
-      for (const call of [...calls, ...calls.map((each) => Tx.transact<unknown, unknown, Store>(each)), importOf(foreign)])
+      for (const call of [
+        ...calls,
+        ...calls.map((each) => Tx.transact<unknown, unknown, Store>(each)),
+        importOf(foreign)
+      ])
         assert.include(yield* refusalOf(call), "belongs to partition 1")
       assert.include(yield* refusalOf(DCounter.byKey("hits", { key: Int }).add(own, 1)), "the option `partitionBy`")
       yield* importOf(own)

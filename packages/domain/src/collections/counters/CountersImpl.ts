@@ -155,7 +155,8 @@ export class CountersImpl<K> implements ByKey<K, any> {
     })
   }
 
-  readonly reset = (key: K) => this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key, "checkRemoval")))
+  readonly reset = (key: K) =>
+    this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key, "checkRemoval")))
 
   readonly entries = (range?: Range<K>) => {
     const run = (tx: TxView, page: RangePage) => {

@@ -57,7 +57,7 @@ export const watchWriters = Effect.fnUntraced(function* (store: StoreShape, leav
   }
   const follower = yield* engine.patient.changes({ from: checked, values: false, progress: true }).pipe(
     Stream.tap(check),
-    Stream.takeUntil(({ version }) => version >= last),
+    Stream.takeUntil((change) => change._tag !== "Gap" && change.version >= last),
     Stream.runDrain,
     Effect.forkScoped({ startImmediately: true })
   )
