@@ -164,9 +164,10 @@ it("never lets one partition's data replace another's, and lists the jobs that `
         "20 seconds"
       )
       yield* inBank(ran)
-      assert.include(yield* messageOf(copy("motto")), 'Several partitions of the source have "orders" (key "first")')
-      yield* inBank(Effect.provide(orders.remove("first"), Bank.at(1)))
-      assert.deepStrictEqual((yield* copy("motto")).copied, { orders: 1 })
+      assert.match(yield* messageOf(copy("motto")), /Several partitions.* "orders" \(key "first"\).*different keys/)
+      const rename = Effect.andThen(orders.remove("first"), orders.set("second", { customer: 1 }))
+      yield* inBank(Effect.provide(rename, Bank.at(1)))
+      assert.deepStrictEqual((yield* copy("motto")).copied, { orders: 2 })
     })
   ))
 

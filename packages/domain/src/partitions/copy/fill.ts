@@ -57,7 +57,7 @@ const write = (tx: TxView, source: Source, numbers: ReadonlyArray<number>, line:
   const cell = layout.keyOf === undefined ? base.items : base.items + encodePart(layout.keyOf(line))
   if (description.kind === "DMap" && tx.get(cell) !== undefined)
     throw invalidInput(
-      `Several partitions of the source have ${formatEntry(cell)}. The copy is not complete. Remove all but one of these entries, and run it again`
+      `Several partitions of the source have ${formatEntry(cell)}. The copy is not complete. Give these entries different keys in the source, or remove those that are only copies, and run it again`
     )
   const schema = numbers[schemaOfLine(source, line) - 1]!
   let { value } = line
