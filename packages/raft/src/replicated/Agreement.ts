@@ -92,13 +92,11 @@ export class Agreement {
   check(declaration: Declaration | undefined, used: ReadonlySet<string> = this.used): void {
     const found = declaration === undefined ? [] : conflicts(neededOf(declaration, this.own, used), this.own)
     if (found.length === 0) return
+    const named = found.slice(0, MAX_NAMED_CONFLICTS)
     throw new ProgramTooOld(
-      `the objects of this process do not fit those that its cluster uses: ${found.slice(0, MAX_NAMED_CONFLICTS).join("; ")}. ` +
+      `the objects of this process do not fit those that its cluster uses: ${named.map(({ what }) => what).join("; ")}. ` +
         `The node has stopped, and its data is intact. Start it with the release of the other members. ` +
-        `If it has that release, its log is from before a \`drop\`: start it once with the release before, until it has caught up. ` +
-        `A new release may change checks, and add objects, commands, optional fields, literals and members of unions. ` +
-        `It may leave out an object that was never used, or that has had no command since its \`drop\`. ` +
-        `For any other change, keep the old object or command, and add one with a new name`
+        [...new Set(named.map(({ advice }) => advice))].join(". ")
     )
   }
 

@@ -7,7 +7,7 @@
  * of them understand. This file has the comparison, and `Agreement.ts` the protocol.
  */
 import * as Predicate from "effect/Predicate"
-import { conflict, isSame, type Shape } from "./Shape.ts"
+import { conflict, isSame, REQUIRED_FIELD, type Shape } from "./Shape.ts"
 
 export type Settings = Readonly<Record<string, string | number | boolean | undefined>>
 
@@ -43,35 +43,61 @@ export const declaredSettings = (settings: Settings): Readonly<Record<string, st
 export const entryOf = <A>(record: Readonly<Record<string, A>> | undefined, name: string): A | undefined =>
   record !== undefined && Object.hasOwn(record, name) ? record[name] : undefined
 
-const settingConflicts = (old: Settings, next: Settings, owner: string): ReadonlyArray<string> =>
+/** A difference that keeps a release from starting, and what the author of the release can do instead. */
+export interface Conflict {
+  readonly what: string
+  readonly advice: string
+}
+
+const advices = {
+  limits: "A new release must keep the limits of the cluster",
+  object:
+    "A new release may leave out an object only after its `drop`. " +
+    "If that has happened, this node has missed it: start it once with the release before, until it has caught up",
+  command: "A new release must keep each command, even an unused one, because the log may contain it",
+  schema: "A new release must keep this command as it was, and can add one with a new name",
+  state: "A new release must keep this object as it was, and can add one with a new name and move the data",
+  initial: "A new release must keep `initial`, and can change the state by a command",
+  field: "A new field must be optional, and have no default"
+}
+
+const advised = (what: string | undefined, advice: string): ReadonlyArray<Conflict> =>
+  what === undefined ? [] : [{ what, advice: what.endsWith(REQUIRED_FIELD) ? advices.field : advice }]
+
+const settingConflicts = (old: Settings, next: Settings, owner: string, advice: string): ReadonlyArray<Conflict> =>
   Object.keys({ ...old, ...next })
     .filter((name) => old[name] !== next[name])
-    .map((name) => `${name} of ${owner} is ${next[name] ?? "not set"}, but ${old[name] ?? "not set"} in the cluster`)
+    .map((name) => ({
+      what: `${name} of ${owner} is ${next[name] ?? "not set"}, but ${old[name] ?? "not set"} in the cluster`,
+      advice
+    }))
 
 const objectConflicts = (name: string, old: ObjectDeclaration, next: ObjectDeclaration | undefined) => {
-  if (next === undefined) return [`the object ${name} is missing`]
+  if (next === undefined) return advised(`the object ${name} is missing`, advices.object)
   const inCommands = Object.entries(old.commands).flatMap(([command, schemas]) => {
     const own = entryOf(next.commands, command)
-    if (own === undefined) return [`the command ${name}.${command} is missing`]
+    if (own === undefined) return advised(`the command ${name}.${command} is missing`, advices.command)
     const parts = ["payload", "success", "error"] as const
-    return parts.map((part) => conflict(schemas[part], own[part], `${name}.${command}: ${part}`))
+    return parts.flatMap((part) =>
+      advised(conflict(schemas[part], own[part], `${name}.${command}: ${part}`), advices.schema)
+    )
   })
+  const inState = advised(conflict(old.state, next.state, `${name}: state`), advices.state)
+  // If the state has another type, the object needs a new name. No advice for its commands or `initial` would help.
+  if (inState[0]?.advice === advices.state) return inState
   return [
-    conflict(old.state, next.state, `${name}: state`),
-    old.initial === next.initial ? undefined : `${name} has another initial state`,
-    ...settingConflicts(old.settings, next.settings, name),
+    ...inState,
+    ...advised(old.initial === next.initial ? undefined : `${name} has another initial state`, advices.initial),
+    ...settingConflicts(old.settings, next.settings, name, advices.state),
     ...inCommands
   ]
 }
 
 /** Returns why a node with the declaration `next` can't apply a log that was written under `old`. Empty if it can. */
-export const conflicts = (old: Declaration, next: Declaration): ReadonlyArray<string> =>
-  [
-    ...settingConflicts(old.limits, next.limits, "the limits"),
-    ...Object.entries(old.objects).flatMap(([name, object]) =>
-      objectConflicts(name, object, entryOf(next.objects, name))
-    )
-  ].filter(Predicate.isString)
+export const conflicts = (old: Declaration, next: Declaration): ReadonlyArray<Conflict> => [
+  ...settingConflicts(old.limits, next.limits, "the limits", advices.limits),
+  ...Object.entries(old.objects).flatMap(([name, object]) => objectConflicts(name, object, entryOf(next.objects, name)))
+]
 
 const covers = (next: Declaration | undefined, old: Declaration): boolean =>
   next !== undefined && conflicts(old, next).length === 0

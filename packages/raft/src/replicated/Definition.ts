@@ -18,7 +18,7 @@ export interface Command {
   readonly payload?: Codec
   /** Default: nothing. */
   readonly success?: Codec
-  /** Default: the command cannot fail. */
+  /** Default: the command cannot fail. A later release may add errors, by a union. */
   readonly error?: Codec
   /** The code version that added this command. It is refused until all members support that version. Default 0. */
   readonly since?: number
@@ -183,11 +183,18 @@ export const uncheckedCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
 const noValueCodec: ByteCodec<unknown> = { encode: () => new Uint8Array(0), decode: () => undefined }
 
 /**
+ * Returns the Schema by which the errors of a command are encoded. A lone type has other bytes than a member of a
+ * union, so a later release could not add a second error. With `Null` beside it, each error is a member of a union.
+ */
+export const errorSchemaOf = ({ error }: Command): Codec =>
+  error === undefined ? Schema.Never : Schema.Union([withoutChecks(error), Schema.Null])
+
+/**
  * The codecs of a command. The sender passes `byteCodec` as `ofPayload`, so that the payload's checks run. Replicas run
  * no checks.
  */
-export const commandCodecs = ({ error = Schema.Never, payload, success }: Command, ofPayload = uncheckedCodec) => ({
-  payload: payload === undefined ? noValueCodec : ofPayload(payload),
-  success: success === undefined ? noValueCodec : uncheckedCodec(success),
-  error: uncheckedCodec(error)
+export const commandCodecs = (command: Command, ofPayload = uncheckedCodec) => ({
+  payload: command.payload === undefined ? noValueCodec : ofPayload(command.payload),
+  success: command.success === undefined ? noValueCodec : uncheckedCodec(command.success),
+  error: uncheckedCodec(errorSchemaOf(command))
 })

@@ -41,9 +41,13 @@ const shapeOr = (schema: Definition.Codec | undefined): Shape =>
 
 const declaredCommands = (commands: Definition.Commands): ObjectDeclaration["commands"] =>
   sorted(
-    Object.entries(commands).map(([name, { error = Schema.Never, payload, success }]) => [
+    Object.entries(commands).map(([name, command]) => [
       name,
-      { payload: shapeOr(payload), success: shapeOr(success), error: shapeOr(error) }
+      {
+        payload: shapeOr(command.payload),
+        success: shapeOr(command.success),
+        error: shapeOr(Definition.errorSchemaOf(command))
+      }
     ])
   )
 

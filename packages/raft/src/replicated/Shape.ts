@@ -166,6 +166,9 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   return inFields ?? old.of.map(inPart).find(Predicate.isString)
 }
 
+/** The end of the conflict of a new field that old values lack. */
+export const REQUIRED_FIELD = "is new, and is required or has a default"
+
 const fieldConflict = (old: Compound, next: Compound, at: string): string | undefined => {
   for (const { id, name, optional, shape } of old.fields) {
     const field = next.fields.find((field) => field.name === name)
@@ -176,7 +179,7 @@ const fieldConflict = (old: Compound, next: Compound, at: string): string | unde
   }
   for (const { name, optional } of next.fields) {
     if (old.fields.some((field) => field.name === name)) continue
-    if (optional !== true) return `${at}.${name} is new, and is required or has a default`
+    if (optional !== true) return `${at}.${name} ${REQUIRED_FIELD}`
     if (old.t === "array" || old.of.length > 0) return `${at}.${name} is new in a tuple or a record`
     if (old.fields.length <= MAX_ROW_FIELDS && next.fields.length > MAX_ROW_FIELDS)
       return `${at} grows beyond ${MAX_ROW_FIELDS} fields`

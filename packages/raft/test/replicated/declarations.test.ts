@@ -5,7 +5,7 @@ import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
-import { byteCodec, type Codec } from "../../src/replicated/Definition.ts"
+import { byteCodec, type Codec, commandCodecs, errorSchemaOf } from "../../src/replicated/Definition.ts"
 import { conflict, shapeOf, unknownPart } from "../../src/replicated/Shape.ts"
 import { ids, restartable, soleNode, startNode } from "../support/objects.ts"
 
@@ -111,23 +111,37 @@ it.live("a refusal names the members that can't read the command, and what they 
 
 describe("a node does not start", () => {
   const number = (initial: number) => Replicated.define({ state: Schema.Int, initial, commands: {}, apply: {} })
-  const cases: ReadonlyArray<readonly [string, Replicated.Definitions[string], Replicated.Definitions[string]]> = [
+  const taking = (payload: Codec<any>) =>
+    Replicated.define({ state: Schema.Int, initial: 0, commands: { put: { payload } }, apply: { put: () => {} } })
+  const [newObject, newCommand] = ["must keep this object", "must keep this command"]
+  type Release = Replicated.Definitions[string]
+  const cases: ReadonlyArray<readonly [string, string, Release, Release]> = [
     [
       "maxSize of x is 2, but Infinity in the cluster",
+      newObject,
       Objects.queue(Schema.Int),
       Objects.queue(Schema.Int, { maxSize: 2 })
     ],
-    ["order of x is descending", Objects.list(Schema.Int), Objects.list(Schema.Int, Order.flip(Order.Number))],
-    ["x has another initial state", number(0), number(1)],
-    ["x.add: payload has another type", Objects.set(Schema.Int), Objects.set(Schema.String)]
+    [
+      "order of x is descending",
+      newObject,
+      Objects.list(Schema.Int),
+      Objects.list(Schema.Int, Order.flip(Order.Number))
+    ],
+    ["x has another initial state", "must keep `initial`", number(0), number(1)],
+    ["x: state[].0 has another type", newObject, Objects.set(Schema.Int), Objects.set(Schema.String)],
+    ["x.put: payload has another type", newCommand, taking(Schema.Int), taking(Schema.NullOr(Schema.Int))],
+    ["the command x.put is missing", "must keep each command", taking(Schema.Int), number(0)],
+    ["payload.n is new", "must be optional", taking(Before), taking(Schema.Struct({ ...Before.fields, n: Schema.Int }))]
   ]
-  for (const [text, old, next] of cases) {
+  for (const [text, advice, old, next] of cases) {
     it.live(`if ${text}`, () =>
       Effect.gen(function* () {
         const { start } = yield* soleNode()
         yield* (yield* start({ counter: Objects.counter, x: old })).objects.counter.inc()
         const { message } = yield* Effect.flip(start({ counter: Objects.counter, x: next }))
-        for (const part of [text, "add one with a new name"]) assert.include(message, part)
+        for (const part of [text, advice]) assert.include(message, part)
+        assert.lengthOf(message.match(/A new /g)!, 1)
         assert.strictEqual(yield* (yield* start({ counter: Objects.counter, x: old })).objects.counter.inc(), 2)
       })
     )
@@ -155,6 +169,50 @@ describe("a node does not start", () => {
       assert.deepStrictEqual([...(yield* (yield* start(below(10))).objects.x.read()).keys()], [7, 1])
     })
   )
+})
+
+describe("a second error of a command", () => {
+  class Full extends Schema.TaggedError<Full>()("Full", {}) {}
+  class Closed extends Schema.TaggedError<Closed>()("Closed", {}) {}
+
+  it.live("runs beside the old release, and is used after the switch of the version", () =>
+    Effect.gen(function* () {
+      const release = (error: Codec<any>) => ({
+        room: Replicated.define({
+          state: Schema.Int,
+          initial: 0,
+          commands: { enter: { error }, close: { since: 1 } },
+          apply: { enter: (self) => self.fail(self.version < 1 ? new Full() : new Closed()), close: () => {} }
+        })
+      })
+      const [first, second] = [release(Full), release(Schema.Union([Full, Closed]))]
+      const [a, b, c] = yield* threeNodes
+      const old = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(first))
+      assert.instanceOf(yield* Effect.flip(old[0]!.objects.room.enter()), Full)
+      const { objects } = yield* a!.start(second)
+      for (const { room } of [objects, old[1]!.objects]) assert.instanceOf(yield* Effect.flip(room.enter()), Full)
+      yield* Effect.forEach([b!, c!], ({ start }) => start(second))
+      yield* Effect.eventually(objects.room.close())
+      assert.instanceOf(yield* Effect.flip(objects.room.enter()), Closed)
+    })
+  )
+
+  it.each<readonly [string, Codec, unknown]>([
+    ["a class", Full, new Full()],
+    ["a string", Schema.NonEmptyString, "full"],
+    ["a literal", Schema.Literal("full"), "full"],
+    ["literals", Schema.Literals(["full", "late"]), "late"],
+    ["a struct without a tag", Before, eve.value],
+    ["a union with null", Schema.NullOr(Schema.Int), null],
+    ["nothing", Schema.Void, undefined]
+  ])("leaves the bytes of %s as they were", (_, error, value) => {
+    const commands = [{ error }, { error: Schema.Union([Closed, error]) }]
+    const [old, next] = commands.map((command) => shapeOf(errorSchemaOf(command).ast))
+    assert.isUndefined(conflict(old!, next!, "error"))
+    const [before, after] = commands.map((command) => commandCodecs(command).error)
+    const bytes = before!.encode(value).slice()
+    assert.deepStrictEqual([after!.encode(value), after!.decode(bytes)], [bytes, value])
+  })
 })
 
 it.live("a payload that no node could decode is not sent", () =>
