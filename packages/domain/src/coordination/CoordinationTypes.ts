@@ -127,7 +127,8 @@ export interface Latch<out R = never> {
    */
   readonly await: Effect.Effect<void, StoreError, R>
   /**
-   * Closes the latch again, with its full count. Waiters keep waiting.
+   * Closes the latch again, with its full count. Waiters keep waiting. A waiter can miss an opening that a reset
+   * follows at once.
    *
    * - Conflicts: none.
    * - Cost: 1 write.

@@ -83,6 +83,18 @@ const writeForAnHour = <A, E, R>(write: Effect.Effect<A, E, R>) =>
 
 export const timeLaws: ReadonlyArray<Law> = [
   {
+    name: "`getVersioned` of a map returns the expiry time of an entry, if it has one",
+    run: Effect.gen(function* () {
+      const expiry = Effect.map(reservations.getVersioned("t"), (found) => Option.getOrThrow(found).expiresAtMillis)
+      const { end, start } = yield* writeForAnHour(reservations.set("t", 1, { timeToLive: "1 hour" }))
+      const millis = (yield* expiry) ?? 0
+      ensure(millis >= start - 1_000 && millis <= end + 1_000, `${millis} is not from ${start} to ${end}`)
+      yield* reservations.set("t", 2)
+      ensure((yield* expiry) === undefined, "the entry has kept its expiry time")
+      yield* reservations.remove("t")
+    })
+  },
+  {
     name: "the end of a time to live wakes transactions that wait for it, whatever they have read",
     run: Effect.gen(function* () {
       const { end, start } = yield* writeForAnHour(

@@ -86,8 +86,13 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
     getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
     has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
-    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Fields.Version })), (p) =>
-      h.getVersioned(p.key)
+    getVersioned: rpc(
+      "read",
+      { key: k },
+      Schema.Option(
+        Schema.Struct({ value: v, version: Fields.Version, expiresAtMillis: Schema.optionalKey(Schema.Number) })
+      ),
+      (p) => h.getVersioned(p.key)
     ),
     set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p))),
     setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>

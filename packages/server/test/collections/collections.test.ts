@@ -69,6 +69,17 @@ const connected = <A, E>(
     Effect.runPromise
   )
 
+it("a client reads when an entry expires", () =>
+  connected(() =>
+    Effect.gen(function* () {
+      const key = ["a", 1n] as const
+      yield* client.users.set(key, { name: "Ada", age: 36n }, { timeToLive: "1 day" })
+      const stored = yield* collections.users.getVersioned(key)
+      expect(Option.getOrThrow(stored).expiresAtMillis).toBeTypeOf("number")
+      expect(yield* client.users.getVersioned(key)).toEqual(stored)
+    })
+  ))
+
 describe("over every format", () => {
   for (const format of ["ndjson", "binary"] as const) {
     it(`${format}: keys, values, ranges, changes and errors`, () =>

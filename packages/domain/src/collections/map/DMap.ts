@@ -29,6 +29,7 @@ import { makePair } from "../../core/commits/shortLived.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { type Check, KeyOf } from "../../schema/Key.ts"
 import { hasOrder } from "../../schema/keyOrder.ts"
@@ -411,10 +412,11 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
   readonly getVersioned = (key: K) =>
     this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
       const cellKey = this.cellKey(tx, key)
-      return Option.map(this.base.read(tx, cellKey), (value) => ({
-        value,
-        version: committedVersion(tx, this.name, cellKey)
-      }))
+      return Option.map(this.base.read(tx, cellKey), (value) => {
+        const version = committedVersion(tx, this.name, cellKey)
+        const expiresAtMillis = expiryOf(tx.get(cellKey)!)
+        return expiresAtMillis === undefined ? { value, version } : { value, version, expiresAtMillis }
+      })
     })
 
   readonly set = (key: K, value: V, options?: SetOptions) =>

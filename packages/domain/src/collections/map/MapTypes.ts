@@ -20,6 +20,8 @@ import type { KeyNotFound } from "./KeyNotFound.ts"
 export interface Versioned<out V> {
   readonly value: V
   readonly version: Version
+  /** When the entry expires, in milliseconds since 1970 by the store's clock. Absent if it has no time to live. */
+  readonly expiresAtMillis?: number
 }
 
 /** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
@@ -299,7 +301,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Returns the value and the version of its commit, which `compareAndSet` expects.
+   * Returns the value and the version of its commit, which `compareAndSet` expects. An entry with a time to live also
+   * has `expiresAtMillis`.
    *
    * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
    * - Conflicts: writers of the key.
