@@ -68,6 +68,7 @@ export const coordinationRows: ReadonlyArray<Row> = [
       cancel: (h) => h.cancel("a"),
       remove: (h) => h.remove("a"),
       retry: (h) => h.retry("a"),
+      change: (h) => h.change("a", { priority: 1 }),
       reportMetrics: (h) => DJobs.reportMetrics(h)
     },
     isRefused: {

@@ -43,6 +43,7 @@ const changes: Calls<Jobs> = {
   add: (h, r) => h.add(small(r), addOptions(h, r)),
   submit: (h, r) => h.submit(small(r), addOptions(h, r)),
   addMany: (h, r) => h.addMany(several(r).map((n) => ({ value: n, ...addOptions(h, r) }))),
+  change: (h, r) => h.change(id(r), someOf(r, { priority: r.below(2), delay: duration(r) }, 0.6)),
   cancel: (h, r) => h.cancel(id(r)),
   remove: (h, r) => h.remove(id(r)),
   retry: (h, r) => h.retry(id(r))

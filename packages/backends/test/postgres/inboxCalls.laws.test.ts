@@ -60,6 +60,20 @@ const calls = (test: Test): void => {
     assert.include(yield* parents.counts, { blocked: 1 })
   })
 
+  test("SQL moves a job, `change` finds it in the inbox, and an option that needs an id is refused", function* (t) {
+    const at = Date.UTC(2100, 0)
+    yield* t.add("numbers", "1", '{"id": "a"}')
+    yield* t.add("numbers", "2", `{"id": "a", "onDuplicate": "replace", "at": ${at}}`)
+    assert.isTrue(yield* numbers.change("a", { priority: 3 }))
+    for (const options of ['{"onDuplicate": "replace"}', '{"uniqueFor": 1000}']) yield* t.add("numbers", "3", options)
+    assert.isEmpty(yield* numbers.list("waiting"))
+    const moved = (yield* numbers.list("delayed")).map((job) => [Math.floor(job.readyMillis), job.priority])
+    assert.deepStrictEqual(moved, [[at, 3]])
+    const refused = yield* t.inbox
+    assert.lengthOf(refused, 2)
+    for (const { error } of refused) assert.match(error, /needs an `?id/)
+  })
+
   test("a flow is refused before anything is committed", function* (t) {
     const flow: DJobs.AddOptions = { children: [numbers.ref(yield* numbers.add(1))] }
     assert.match((yield* Effect.flip(numbers.toSql(0, flow))).message, /InvalidInput.*takes no `children`/)

@@ -46,7 +46,16 @@ import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
 import { type DeathHandler, OnDead } from "./worker/OnDead.ts"
 
-export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate, SqlCall } from "./types/AddTypes.ts"
+export type {
+  Added,
+  AddOptions,
+  JobChange,
+  JobOptions,
+  NewJob,
+  OnChildFailure,
+  OnDuplicate,
+  SqlCall
+} from "./types/AddTypes.ts"
 export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
 export { NoJobResult } from "./types/NoJobResult.ts"
 export type { DeclaredSchedule, JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"

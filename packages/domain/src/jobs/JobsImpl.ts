@@ -42,6 +42,7 @@ import { awaitResult } from "./operations/awaitResult.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { bulkStep } from "./operations/bulk.ts"
 import { type BulkAction, bulkActions, type BulkStep, type Criteria } from "./operations/bulkSteps.ts"
+import { changeJob } from "./operations/changeJob.ts"
 import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import { declareSchedules } from "./operations/declaredSchedules.ts"
 import { events } from "./operations/events.ts"
@@ -62,7 +63,7 @@ import { failureOf, reasonOf, registered } from "./stored/outputs/failureOf.ts"
 import { optionOf, outputOf, type Outputs } from "./stored/outputs/Outputs.ts"
 import type { Completion, JobStates } from "./stored/states/JobStates.ts"
 import { sweepLater } from "./stored/states/sweepLater.ts"
-import type { AddOptions, NewJob } from "./types/AddTypes.ts"
+import type { AddOptions, JobChange, NewJob } from "./types/AddTypes.ts"
 import type { QueueControls } from "./types/ControlTypes.ts"
 import type * as JobTypes from "./types/JobTypes.ts"
 import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
@@ -571,6 +572,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
 
   readonly group = (key: string) => jobGroup(this.#queue, key)
+
+  readonly change = (id: string, change: JobChange) =>
+    this.#base.operation("change", (tx) => changeJob(this.#queue, tx, id, change))
 
   readonly cancel = (id: string) =>
     this.#base.operation("cancel", (tx) => {

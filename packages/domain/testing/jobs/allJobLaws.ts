@@ -17,6 +17,7 @@ import { identityLaws } from "./identityLaws.ts"
 import { jobLaws } from "./jobLaws.ts"
 import { jobRunLaws } from "./jobRunLaws.ts"
 import { nameLaws } from "./nameLaws.ts"
+import { optionLaws } from "./optionLaws.ts"
 import { pauseLaws } from "./pauseLaws.ts"
 import { reportLaws } from "./reportLaws.ts"
 import { runEndLaws } from "./runEndLaws.ts"
@@ -40,6 +41,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...jobLaws,
   ...jobRunLaws,
   ...nameLaws,
+  ...optionLaws,
   ...pauseLaws,
   ...reportLaws,
   ...runEndLaws,

@@ -1,4 +1,4 @@
-/** `weft job show`, which has only the stored Schemas. */
+/** `weft job show`, `add` and `change`, which have only the stored Schemas. */
 import * as path from "node:path"
 import { Effect, Logger, Schedule, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -69,5 +69,24 @@ it("lists, retries and cancels the jobs that match, and shortens long values for
       expect((yield* job("retry-all", "--state", "dead", "--error", "Bounced", "--json")).printed).toBe("1")
       expect((yield* job("cancel-all", "--group", "a")).printed).toBe("1")
       expect((yield* job("retry-all", "--flow", "a")).printed).toBe("1")
+    })
+  ))
+
+it("moves a job by `job add` and by `job change`", () =>
+  run(
+    Effect.gen(function* () {
+      const file = path.join(yield* directory, "desk.weft")
+      const store = Store.layer(FileBackend.layer({ path: file }))
+      const job = (...args: ReadonlyArray<string>) =>
+        Effect.promise(() => runWeft({ WEFT_STORE: `file:${file}` })("job", ...args))
+      const delayed = Effect.map(Effect.provide(mails.list("delayed"), store), (all) =>
+        all.map(({ priority, readyMillis }) => [new Date(readyMillis).getUTCFullYear(), priority])
+      )
+      yield* Effect.provide(mails.add("ada", { id: "m1" }), store)
+      yield* job("add", "mails", "bob", "--id", "m1", "--on-duplicate", "replace", "--at", "2100-01-31T07:00Z")
+      expect(yield* delayed).toEqual([[2100, 0]])
+      yield* job("change", "mails", "m1", "--at", "2200-01-31T07:00Z", "--priority", "2")
+      expect(yield* delayed).toEqual([[2200, 2]])
+      expect((yield* job("change", "mails", "m2", "--priority", "2")).exitCode).toBe(2)
     })
   ))

@@ -41,6 +41,30 @@ const serve = Effect.gen(function* () {
 const expectDenied = <A, R>(self: Effect.Effect<A, unknown, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
+it("a client moves a job, needs the right to write for that, and is refused an option that would be ignored", () =>
+  run(
+    Effect.flatMap(serve, ({ user }) =>
+      Effect.gen(function* () {
+        const at = Date.UTC(2100, 0)
+        const stored = Effect.map(Effect.map(jobs.get("a"), Option.getOrThrow), (job) => [
+          Math.floor(job.readyMillis),
+          job.priority,
+          job.maxAttempts
+        ])
+        yield* jobs.add(1, { id: "a" })
+        yield* jobs.add(2, { id: "a", onDuplicate: "replace", at, maxAttempts: 3 })
+        expect(yield* stored).toEqual([at, 0, 3])
+        expect(yield* jobs.change("a", { at: new Date(at + 5), priority: -1 })).toBe(true)
+        expect(yield* stored).toEqual([at + 5, -1, 3])
+        expect(yield* jobs.change("b", { delay: 0 })).toBe(false)
+        yield* expectDenied(plain.change("a", { priority: 1 }))
+        const shared = { priority: 1, keepResult: 1, overlap: "skip" } as const
+        for (const call of [jobs.add(1, shared), jobs.repeat("r", 1_000, 1, shared), jobs.change("a", shared)])
+          expect((yield* Effect.flip(Effect.asVoid(call))).message).toContain("has no option")
+      }).pipe(Effect.provide(user))
+    )
+  ))
+
 it("a client replaces a job, learns that it is dead, retries it and waits for its result", () =>
   run(
     Effect.flatMap(serve, ({ user }) =>

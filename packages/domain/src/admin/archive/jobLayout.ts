@@ -70,6 +70,7 @@ const record = {
   isLastAttempt: flag,
   startBy: optionalMillis,
   dueBy: optionalMillis,
+  startWithin: optionalMillis,
   maxAttempts: optionalCount,
   keepResult: optionalMillis,
   hasNext: flag,

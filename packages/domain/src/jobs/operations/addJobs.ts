@@ -11,14 +11,15 @@ import { isDone, JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import * as Groups from "../stored/limits/groups.ts"
-import { groupOf, invalidJobInput, newJob, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
+import { groupOf, invalidJobInput, newJob, type NewJobOptions, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
 import * as Flows from "../stored/states/flows.ts"
 import type { Given, JobStates } from "../stored/states/JobStates.ts"
 import { firstSerial } from "../stored/states/outcomes.ts"
-import { debounced, withTime } from "../stored/times/deadlines.ts"
-import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
+import { debounced, isDue, withTime } from "../stored/times/deadlines.ts"
+import type { Added, AddOptions, NewJob } from "../types/AddTypes.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobRef } from "../types/JobTypes.ts"
+import { checkOptionNames } from "../types/optionNames.ts"
 import { findJob, type JobIds, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 
 /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
@@ -29,21 +30,48 @@ export const checkRef = ({ cells, ids }: JobIds, { id, queue }: JobRef): void =>
 
 const childrenOf = (queue: JobIds, { children, onChildFailure }: AddOptions): Flows.Children | undefined => {
   const onFailure = oneOf("onChildFailure", JobSchemas.OnChildFailure.literals, onChildFailure ?? "wait")
+  if (children === undefined && onChildFailure !== undefined) throw invalidJobInput("`onChildFailure` needs `children`")
   if (children === undefined || children.length === 0) return undefined
   for (const child of children) checkRef(queue, child)
   return { jobs: children, onFailure }
 }
 
-const onDuplicateOf = ({ at, delay, id, maxWait, onDuplicate }: AddOptions): OnDuplicate => {
+const checkIdOptions = (options: NewJobOptions): void => {
+  const { at, delay, id, hasOwnId = id !== undefined, maxWait, onDuplicate, uniqueFor } = options
+  if (uniqueFor !== undefined && !hasOwnId)
+    throw invalidJobInput("`uniqueFor` needs an `id`, by which it knows a duplicate")
   if (maxWait !== undefined && onDuplicate !== "debounce")
     throw invalidJobInput('`maxWait` needs `onDuplicate: "debounce"`')
-  if (onDuplicate === undefined) return "keep"
+  if (onDuplicate === undefined) return
   oneOf("onDuplicate", JobSchemas.OnDuplicate.literals, onDuplicate)
-  if (onDuplicate !== "keep" && id === undefined)
-    throw invalidJobInput(`A job needs an id to ${onDuplicate} another one`)
+  if (onDuplicate !== "keep" && !hasOwnId) throw invalidJobInput(`A job needs an id to ${onDuplicate} another one`)
   if (onDuplicate === "debounce" && (at ?? delay) === undefined)
     throw invalidJobInput("A job needs `delay` or `at` to debounce another one")
-  return onDuplicate
+}
+
+/**
+ * Returns the record of a job that replaces another, or follows `before`, and whether it `moves` to its own time. Only
+ * `at` names a new time. A `delay` counts if the job replaces none.
+ */
+const replacing = (
+  record: JobRecord,
+  hasAt: boolean,
+  before: JobRecord,
+  next: JobRecord | undefined,
+  follows: boolean
+) => {
+  // A job that is due stays where it is if its new time has come, too.
+  if (hasAt) return { record, moves: !follows && (record.state === "delayed" || !isDue(before)) }
+  if (follows && next === undefined) return { record, moves: false }
+  // The id names the next job, if there is one. So the time to keep is that job's.
+  if (next !== undefined && !isDue(next)) {
+    const kept: JobRecord = { ...withTime(record, next.ready), state: "delayed", delayedAt: next.delayedAt }
+    return { record: kept, moves: !follows }
+  }
+  // The deadline must count neither from a `delay` that is not used, nor from before the new value was added.
+  const ready = Math.max(record.added, before.ready)
+  const kept: JobRecord = { ...withTime(record, ready), state: "waiting", delayedAt: undefined }
+  return { record: kept, moves: false }
 }
 
 /**
@@ -55,10 +83,10 @@ const addDuplicate = (
   cells: JobStates,
   before: StoredJob,
   job: Given,
-  onDuplicate: OnDuplicate,
+  { at, onDuplicate = "keep" }: AddOptions,
   children: Flows.Children | undefined
 ): Added["outcome"] => {
-  const { cancel, hasNext, isHeld, state } = before.record
+  const { cancel, hasNext, state } = before.record
   const next = cells.nextOf(tx, before)
   if ((next?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
   // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
@@ -76,13 +104,13 @@ const addDuplicate = (
   const replaced = (follows ? next : (next ?? before))?.record
   // A debounce normally moves the job to its new time. But a job whose `maxWait` is over may be waiting for a worker
   // already. Each further value would send it to the back again, so such a job keeps its position.
-  const hasPlace = state !== "delayed" || isHeld === true
-  const isOverdue = next === undefined && hasPlace && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
-  const moves = onDuplicate === "debounce" && !isOverdue
-  const record =
+  const isOverdue = next === undefined && isDue(before.record) && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
+  const { moves, record } =
     onDuplicate === "debounce"
-      ? debounced(job.record, replaced)
-      : withTime(job.record, follows ? job.record.ready : Math.max(job.record.ready, before.record.ready))
+      ? { record: debounced(job.record, replaced), moves: !isOverdue }
+      : onDuplicate === "replace"
+        ? replacing(job.record, at !== undefined, before.record, next?.record, follows)
+        : { record: job.record, moves: false }
   if (follows) cells.putNext(tx, before, { ...job, record }, moves)
   else cells.update(tx, before, { ...job, record }, moves)
   return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
@@ -92,7 +120,8 @@ const addDuplicate = (
 export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOptions): JobRecord => {
   const { id, record } = newJob(tx, options)
   checkRef(queue, { queue: queue.cells.name, id })
-  onDuplicateOf(options)
+  checkOptionNames("job", options)
+  checkIdOptions(options)
   childrenOf(queue, options)
   return record
 }
@@ -101,7 +130,7 @@ export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOpti
 export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions, tag?: string): Added => {
   const { cells } = queue
   const { id, record } = newJob(tx, options, tag)
-  const onDuplicate = onDuplicateOf(options)
+  checkIdOptions(options)
   const children = childrenOf(queue, options)
   // A generated id can't belong to another job. So it is not read, and a plain `add` has no conflicts.
   const before = options.id === undefined ? undefined : findJob(queue, tx, id)
@@ -118,7 +147,7 @@ export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: Add
     const last = cells.nextOf(tx, before) ?? before
     const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
     const job = { id, value, record: { ...record, keepResult } }
-    const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
+    const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, options, children)
     if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
       cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
     // An older value of this id was overwritten, unless the new job was dropped or is the first to wait behind
@@ -174,12 +203,16 @@ const catchUpFor = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOp
 }
 
 export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options?: AddOptions): Added => {
-  if (options !== undefined) catchUpFor(queue, tx, [options])
+  if (options !== undefined) {
+    checkOptionNames("job", options)
+    catchUpFor(queue, tx, [options])
+  }
   return addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options ?? {}, tagOf(value))
 }
 
 export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
   const { base, cells } = queue
+  for (const job of jobs) checkOptionNames("job", job)
   catchUpFor(queue, tx, jobs)
   prefetchAdds(queue, tx, jobs)
   // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are

@@ -17,6 +17,7 @@ import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } fro
 import { cronOf, storedCron } from "../stored/times/StoredCron.ts"
 import * as StoredSchedule from "../stored/times/StoredSchedule.ts"
 import { Overlap } from "../types/JobSchemas.ts"
+import { checkOptionNames } from "../types/optionNames.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 
@@ -65,6 +66,7 @@ export const planSchedule = <A>(
   options: RepeatOptions = {}
 ): PlannedSchedule => {
   const { base, cells } = queue
+  checkOptionNames("schedule", options)
   const { group, maxAttempts, name, priority, timeout } = options
   const { record } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
   const schedule = scheduleOf(times, options)

@@ -95,6 +95,8 @@ export interface JobRecord {
   /** The job must start by `startBy`. A debounce can't delay it beyond `dueBy` (`deadlines.ts`). */
   readonly startBy?: number | undefined
   readonly dueBy?: number | undefined
+  /** The option from which `startBy` came, in milliseconds. `change` counts it from the job's new time. */
+  readonly startWithin?: number | undefined
   /** The job is dead after so many attempts at the latest. */
   readonly maxAttempts?: number | undefined
   /** How long the result is kept after the job has completed, in milliseconds. */

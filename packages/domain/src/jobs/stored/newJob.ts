@@ -163,6 +163,8 @@ export interface Relayed {
 
 export interface NewJobOptions extends AddOptions {
   readonly relayed?: Relayed | undefined
+  /** `false` if SQL has generated the `id`. */
+  readonly hasOwnId?: boolean | undefined
 }
 
 /**
@@ -203,6 +205,7 @@ export const newJob = (
   const unique = uniqueMillis(added, now)
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
+  const within = startWithin === undefined ? undefined : positiveMillis("The time of startWithin", startWithin)
   let ready = start > since ? finiteMillis(start + (unique - added.millis)) : unique
   // A relayed job keeps its age, and its position among the jobs that were added directly. Its time has a fraction,
   // too.
@@ -217,10 +220,8 @@ export const newJob = (
       ready,
       delayedAt: start > now && at === undefined ? now : undefined,
       uniqueUntil,
-      startBy:
-        startWithin === undefined
-          ? undefined
-          : finiteMillis(start + positiveMillis("The time of startWithin", startWithin)),
+      startBy: within === undefined ? undefined : finiteMillis(start + within),
+      startWithin: within,
       dueBy: maxWait === undefined ? undefined : finiteMillis(since + millisOf("The time of maxWait", maxWait)),
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
@@ -231,6 +232,16 @@ export const newJob = (
     }
   }
 }
+
+/** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
+export const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobRecord) => ({
+  name,
+  priority,
+  group,
+  timeout,
+  maxAttempts,
+  keepResult
+})
 
 /** Returns a string that no other call in any engine returns. */
 export const uniqueSeed = (tx: TxView): string => {

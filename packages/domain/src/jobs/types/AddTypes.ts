@@ -16,8 +16,10 @@ export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
  * What `add` does if a job with its id waits, is delayed or is blocked.
  *
  * - `keep`: nothing. The new value is dropped.
- * - `replace`: that job gets the new value and options, and its count of attempts begins anew. It keeps its time, its
- *   parents and children, and its place in its group.
+ * - `replace`: that job gets the new value and options, and its count of attempts begins anew. An option that you leave
+ *   out gets its default. The job keeps its parents and children. With `at`, it starts at that time, and joins its group
+ *   then. Otherwise it keeps its time, even with a `delay`, and its place in its group, unless it lowers `concurrency`.
+ *   To change only the time or the priority, use `change`.
  * - `debounce`: like `replace`, but the job starts after the new `delay`, or `at` the new time, and joins its group
  *   then.
  */
@@ -41,7 +43,7 @@ export interface JobOptions {
    * id into it. Default: the `_tag` of the value, if it has one.
    */
   readonly name?: string | undefined
-  /** Jobs with a lower number start first. Default: 0. */
+  /** Jobs with a lower number start first. A job does not pass the earlier jobs of its `group`. Default: 0. */
   readonly priority?: number | undefined
   /**
    * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1
@@ -94,7 +96,7 @@ export interface AddOptions extends JobOptions {
   readonly maxWait?: Duration.Input | undefined
   /**
    * How long `add` ignores this id from now on, even if the job runs or is done. `Duration.infinity` means forever.
-   * Default: 0.
+   * It needs an `id`. Default: 0.
    */
   readonly uniqueFor?: Duration.Input | undefined
   /** Starts the job after this time. */
@@ -106,10 +108,20 @@ export interface AddOptions extends JobOptions {
    * in the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
    */
   readonly children?: ReadonlyArray<typeof JobSchemas.JobRef.Type> | undefined
-  /** Default: `wait`. */
+  /** It needs `children`. Default: `wait`. */
   readonly onChildFailure?: OnChildFailure | undefined
   /** How long `awaitResult` answers after the job has completed, even if the queue does not keep it. Default: 0. */
   readonly keepResult?: Duration.Input | undefined
+}
+
+/** What `change` gives a job. The job keeps what you leave out. */
+export interface JobChange {
+  /** Starts the job at this time. Give either `at` or `delay`. */
+  readonly at?: DateTime.DateTime.Input | undefined
+  /** Starts the job this long from now. */
+  readonly delay?: Duration.Input | undefined
+  /** Jobs with a lower number start first. */
+  readonly priority?: number | undefined
 }
 
 /** A job for `addMany`. */

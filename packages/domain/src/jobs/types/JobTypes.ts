@@ -13,7 +13,7 @@ import type { NoPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type * as Changes from "../../collections/base/Changes.ts"
 import type { Store } from "../../store/Store.ts"
-import type { Added, AddOptions, NewJob, SqlCall } from "./AddTypes.ts"
+import type { Added, AddOptions, JobChange, NewJob, SqlCall } from "./AddTypes.ts"
 import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
 import type { BulkActions, Filter } from "./BulkTypes.ts"
 import type { JobGroup, QueueControls } from "./ControlTypes.ts"
@@ -667,6 +667,36 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Cost: 2 reads, 2 or 3 writes, at most 2 additions.
    */
   readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Gives a waiting, delayed or blocked job another time or priority. Returns `false`, and changes nothing, if the job
+   * is active, is done or does not exist. The job keeps its value, its other options, its attempts and its checkpoint.
+   * Its `startWithin` counts from the new time.
+   *
+   * **A job that is due** keeps its place if the new time has come, too. Otherwise it leaves its group, and joins it
+   * again at that time. A job that waits for its next attempt still holds up its group.
+   *
+   * **In a race with a worker**, the first commit wins. So after `true`, the job does not start before its new time.
+   *
+   * - Errors: also `InvalidInput` for the id of a schedule, which `repeat` changes.
+   * - Conflicts: changes of the job and of its group.
+   * - Cost: 2 reads, 3 writes, at most 2 additions.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const posts = DJobs.make("posts", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   const id = yield* posts.add("Hello", { delay: "1 hour" })
+   *   console.log(yield* posts.change(id, { delay: "7 days", priority: -1 })) // => true
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly change: (id: string, change: JobChange) => Effect.Effect<boolean, StoreError, R>
   /**
    * Starts a job again as soon as possible, and resets its attempts. Returns whether it did.
    *

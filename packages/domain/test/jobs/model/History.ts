@@ -128,7 +128,8 @@ export class History {
     const random = this.random
     const own = this.reference.jobs.filter(({ sharesId }) => !sharesId)
     const draw = own.length === 0 ? 0 : random.below(100)
-    if (draw < 50) return this.add(own)
+    if (draw < 45) return this.add(own)
+    if (draw < 50) return this.change(random.pick(own))
     if (draw < 62) return this.addWithSharedId()
     if (draw < 65) return this.cancelFlow(random.pick(own))
     if (draw < 76) return this.stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
@@ -193,12 +194,23 @@ export class History {
       const onDuplicate = this.random.pick(["keep", "replace", "debounce"] as const)
       const before = this.reference.jobs.filter(({ sharesId }) => sharesId)
       const now = yield* this.note(`submit ${planned.n}, ${onDuplicate} ${JSON.stringify(options)}`)
-      // A job that is replaced keeps its time.
-      const job = this.reference.add(planned, onDuplicate === "replace" ? 0 : now + delay)
-      const { outcome } = yield* this.queues[0]!.submit(planned.n, { ...options, onDuplicate })
+      // A job that is replaced keeps its time, unless it gets an `at`.
+      const time = planned.n % 2 === 0 && delay > 0 && { at: now + delay, delay: undefined }
+      const job = this.reference.add(planned, onDuplicate === "replace" && !time ? 0 : now + delay)
+      const { outcome } = yield* this.queues[0]!.submit(planned.n, { ...options, ...time, onDuplicate })
       const after = yield* this.note(outcome)
       if (outcome === "kept") job.droppedAt = Number.NEGATIVE_INFINITY
       else if (outcome !== "next") for (const other of before) other.droppedAt ??= after
+    })
+  }
+
+  /** Gives a job another priority. A job whose time binds no other may also get a later time. */
+  private change(job: Entry) {
+    return Effect.gen({ self: this }, function* () {
+      const isFree = job.group === undefined && job.hasDeadline !== true && !job.isDelayed
+      const change = { priority: this.random.below(2), delay: isFree ? 60 : undefined }
+      const now = yield* this.note(`change ${job.id} ${JSON.stringify(change)}`)
+      if ((yield* this.queues[job.queue]!.change(job.id, change)) && isFree) job.notBefore = now + 60
     })
   }
 

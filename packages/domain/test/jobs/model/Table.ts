@@ -1,6 +1,7 @@
 /**
  * The table "Ids, flows, groups and retention" of docs/internals/JOBS.md as plain objects. It knows no cells, serials or
- * slots. No time passes, so a delay ends only by `retry` or a debounce. A group runs one job at a time.
+ * slots. No time passes, so a delay ends only by `retry`, `change`, a debounce or an `at`. A group runs one
+ * job at a time.
  */
 import type { Added, Child, OnDuplicate, State } from "../../../src/jobs/DJobs.ts"
 
@@ -77,7 +78,7 @@ export class Table {
 
   // Adding -------------------------------------------------------------------------------------------------------------
 
-  add(given: Given, onDuplicate: OnDuplicate): Added["outcome"] {
+  add(given: Given, onDuplicate: OnDuplicate, hasAt: boolean): Added["outcome"] {
     const [first, next] = this.jobsOf(given.id)
     if (first === undefined || isDone(first)) {
       if (first?.isUnique) return "kept"
@@ -90,7 +91,9 @@ export class Table {
     if (first.isUnique || newest.isUnique || (!follows && onDuplicate === "keep")) return "kept"
     const job = { ...this.make(given), keepsResult: newest.keepsResult }
     const isDebounced = onDuplicate === "debounce"
+    const keepsTime = onDuplicate === "replace" && !hasAt
     if (follows) {
+      if (keepsTime && next !== undefined) job.phase = next.phase
       job.isDebounced = isDebounced || next?.isDebounced === true
       this.byId.set(given.id, [first, job])
       if (next === undefined) this.join(job)
@@ -98,9 +101,10 @@ export class Table {
       return "next"
     }
     this.byId.set(given.id, [job])
-    if (!isDebounced) job.phase = first.phase
+    if (keepsTime) job.phase = next?.phase === "delayed" ? "delayed" : first.phase
+    const staysDue = !isDebounced && first.phase === "ready" && job.phase === "ready"
     if (next !== undefined) this.leave(next)
-    this.replace(first, job, !isDebounced)
+    this.replace(first, job, keepsTime ? next?.phase !== "delayed" : staysDue)
     if (next !== undefined) this.inherit(next, job)
     return isDebounced ? "debounced" : "replaced"
   }
@@ -228,6 +232,16 @@ export class Table {
     if (isDone(job) || job.mark === "cancelled" || job.mark === "removed") return false
     if (job.phase === "active" || this.first(job.id) !== job) job.mark = "cancelled"
     else this.endMarked(job)
+    return true
+  }
+
+  /** `change` with a time. */
+  move(id: string, isDelayed: boolean): boolean {
+    const job = this.newest(id)
+    if (job === undefined || isDone(job) || job.phase === "active" || job.mark !== undefined) return false
+    if (isDelayed && job.phase === "ready") this.leave(job)
+    job.phase = isDelayed ? "delayed" : "ready"
+    this.join(job)
     return true
   }
 

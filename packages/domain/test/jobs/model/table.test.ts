@@ -49,7 +49,8 @@ class Steps {
   readonly play = Effect.gen({ self: this }, function* () {
     for (let i = 0; i < stepsPerHistory; i++) {
       const [draw, id] = [this.random.below(100), this.random.pick(this.ids)]
-      if (draw < 30) yield* this.add(id)
+      if (draw < 25) yield* this.add(id)
+      else if (draw < 31) yield* this.move(id)
       else if (draw < 40) yield* this.addParent(id)
       else if (draw < 58) yield* this.start()
       else if (draw < 75) yield* this.goOn()
@@ -77,11 +78,23 @@ class Steps {
       const isNew = this.ids.length < 4 && this.random.chance(0.2)
       const onDuplicate = isNew ? "keep" : this.random.pick(["keep", "replace", "debounce"] as const)
       const { given, options, value } = this.plan(id, this.random.chance(0.15))
-      const added = yield* this.jobs.submit(value, { ...options, id: isNew ? undefined : id, onDuplicate })
+      const hasAt = this.random.chance(0.4)
+      const time = hasAt && { at: options.delay, delay: undefined }
+      const ofNew = isNew && { id: undefined, uniqueFor: undefined }
+      const added = yield* this.jobs.submit(value, { ...options, ...time, ...ofNew, onDuplicate })
+      const stored = { ...given, id: added.id, isUnique: given.isUnique && !isNew }
       if (isNew) this.ids.push(added.id)
-      this.log.push(`${onDuplicate} ${JSON.stringify({ ...given, id: added.id })}`)
-      expect(added.outcome).toBe(this.table.add({ ...given, id: added.id }, onDuplicate))
+      this.log.push(`${onDuplicate} ${JSON.stringify({ ...stored, hasAt })}`)
+      expect(added.outcome).toBe(this.table.add(stored, onDuplicate, hasAt))
     })
+  }
+
+  private move(id: string) {
+    const isDelayed = this.random.chance(0.4)
+    const change = { delay: isDelayed ? 1e9 : 0, priority: this.random.pick([undefined, 0, 1]) }
+    this.log.push(`change ${id} ${JSON.stringify(change)}`)
+    const expected = this.table.move(id, isDelayed)
+    return Effect.map(this.jobs.change(id, change), (isDone) => expect(isDone).toBe(expected))
   }
 
   private addParent(id: string) {

@@ -37,6 +37,9 @@ const outcomes = {
   next: "A job with this id has started. This one runs after it."
 }
 
+const at = optional(Flag.String("at"), "Starts the job at this time, such as 2030-01-31T07:00Z")
+const delay = duration("delay", "Starts the job after this time, such as `5 minutes`")
+
 const add = Command.make(
   "add",
   {
@@ -59,7 +62,8 @@ const add = Command.make(
     maxAttempts: optional(Flag.Int("max-attempts"), "The job is dead after this many failures"),
     keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
     priority: withDefault(Flag.Int("priority"), 0, "Jobs with a lower number start first"),
-    delay: duration("delay", "Starts the job after this time, such as `5 minutes`"),
+    at,
+    delay,
     startWithin: duration("start-within", "The job is dead if it has not started this long after its time"),
     timeout: duration("timeout", "Interrupts its handler after this time, such as `30 seconds`"),
     group: optional(Flag.String("group"), "Runs the job after the others with this key"),
@@ -75,6 +79,7 @@ const add = Command.make(
       name: Option.getOrUndefined(given.jobName),
       onDuplicate,
       priority,
+      at: Option.getOrUndefined(given.at),
       delay: Option.getOrUndefined(given.delay),
       startWithin: Option.getOrUndefined(given.startWithin),
       timeout: Option.getOrUndefined(given.timeout),
@@ -91,6 +96,28 @@ const add = Command.make(
     }
   }, inStore)
 ).pipe(Command.withDescription("Adds jobs and prints their ids"))
+
+const change = Command.make(
+  "change",
+  {
+    ...target,
+    name,
+    id: Argument.String("id"),
+    at,
+    delay,
+    priority: optional(Flag.Int("priority"), "Jobs with a lower number start first")
+  },
+  Effect.fnUntraced(function* ({ at, delay, id, name, priority, ...options }) {
+    const to = {
+      at: Option.getOrUndefined(at),
+      delay: Option.getOrUndefined(delay),
+      priority: Option.getOrUndefined(priority)
+    }
+    const write = Effect.flatMap(open(name, "DJobs"), ({ handle }) => handle.change(id, to))
+    if (!(yield* onStore(options, write)))
+      return yield* new NothingThere({ message: `No waiting, delayed or blocked job is called ${id}.` })
+  }, showStoreError)
+).pipe(Command.withDescription("Gives a job that has not started another time or priority"))
 
 /** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */
 const commandForIds = (command: "retry" | "cancel" | "remove", description: string, missing: (ids: string) => string) =>
@@ -224,10 +251,11 @@ const limits = Command.make(
 )
 
 export const job = Command.make("job").pipe(
-  Command.withDescription("Adds, lists, retries, cancels and removes jobs"),
+  Command.withDescription("Adds, lists, changes, retries, cancels and removes jobs"),
   Command.withSubcommands([
     queues,
     add,
+    change,
     list,
     show,
     watch,

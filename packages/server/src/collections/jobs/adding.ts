@@ -1,6 +1,6 @@
 /**
- * The part of a job queue's table and client handle (`../jobs.ts`) that adds jobs and schedules. Times and durations
- * are sent in milliseconds.
+ * The part of a job queue's table and client handle (`../jobs.ts`) that adds and changes jobs and schedules. Times
+ * and durations are sent in milliseconds.
  */
 import * as Cron from "effect/Cron"
 import * as DateTime from "effect/DateTime"
@@ -8,10 +8,10 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { AddOptions, DeclaredSchedule, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
+import type { AddOptions, DeclaredSchedule, DJobs, JobChange, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
-import { JobSchemas, keepDeclared, Look, Standing, unlessUndefined } from "@weft/domain/internal/client"
+import { JobSchemas, keepDeclared, Look, Standing, unknownOption, unlessUndefined } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -57,6 +57,8 @@ const repeatOptions = {
   overlap: Schema.optional(JobSchemas.Overlap)
 } satisfies Each<RepeatOptions>
 
+const changeOptions = { at: maybeNumber, delay: maybeNumber, priority: maybeNumber } satisfies Each<JobChange>
+
 const Times = Schema.Union([StoredCron, Schema.Number])
 const fromTimes = (times: typeof Times.Type) => (typeof times === "number" ? times : cronOf(times))
 const toTimes = (times: Cron.Cron | number) => (typeof times === "number" ? times : storedCron(times))
@@ -96,6 +98,9 @@ export const addingTable = <A, B>(
     addMany: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
       Effect.andThen(requireChildren(server, p.jobs), h.addMany(p.jobs))
     ),
+    change: rpc("write", { id: Schema.String, to: Schema.Struct(changeOptions) }, Schema.Boolean, (p) =>
+      h.change(p.id, p.to)
+    ),
     repeat: rpc("write", repeated, Schema.Void, (p) => h.repeat(p.id, fromTimes(p.times), p.value, p)),
     declare: rpc(
       "write",
@@ -127,6 +132,14 @@ const dateMillis = (refusal: string, given: DateTime.DateTime.Input | undefined)
   return Effect.fail(invalidInput(message))
 }
 
+const checkNames = (...args: Parameters<typeof unknownOption>) => {
+  const error = unknownOption(...args)
+  return error === undefined ? Effect.void : Effect.fail(error)
+}
+
+const timePayload = ({ at, delay }: JobChange) =>
+  Effect.all({ delay: millis("A delay", delay), at: dateMillis("A job cannot start", at) })
+
 const groupPayload = (given: JobOptions["group"]) => {
   const group = typeof given === "string" ? { key: given } : given
   const rate = group?.rateLimit === undefined ? Effect.undefined : sentRate(group.rateLimit)
@@ -146,6 +159,7 @@ const jobPayload = Effect.fnUntraced(function* (options: JobOptions) {
 })
 
 const schedulePayload = Effect.fnUntraced(function* <A>({ id, times, value, ...options }: DeclaredSchedule<A>) {
+  yield* checkNames("schedule", options)
   return {
     ...(yield* jobPayload(options)),
     id,
@@ -159,6 +173,7 @@ const schedulePayload = Effect.fnUntraced(function* <A>({ id, times, value, ...o
 
 const addPayload = <A>(value: A, options: AddOptions = {}) =>
   Effect.gen(function* () {
+    yield* checkNames("job", options)
     const { children, id, onChildFailure, onDuplicate } = options
     return {
       ...(yield* jobPayload(options)),
@@ -167,8 +182,7 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
       onDuplicate,
       maxWait: yield* millis("The time of maxWait", options.maxWait),
       uniqueFor: yield* millis("The time of uniqueFor", options.uniqueFor),
-      delay: yield* millis("A delay", options.delay),
-      at: yield* dateMillis("A job cannot start", options.at),
+      ...(yield* timePayload(options)),
       children,
       onChildFailure,
       keepResult: yield* millis("The time of keepResult", options.keepResult)
@@ -178,7 +192,10 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
 export const addingHandle = <A, B>(
   queue: string,
   send: Stub<ReturnType<typeof addingTable<A, B>>>["send"]
-): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "declareSchedules" | "repeat" | "schedules" | "submit" | "toSql"> => {
+): Pick<
+  DJobs<A, B, Remote>,
+  "add" | "addMany" | "change" | "declareSchedules" | "repeat" | "schedules" | "submit" | "toSql"
+> => {
   const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
   return {
     submit,
@@ -189,6 +206,10 @@ export const addingHandle = <A, B>(
       Effect.flatMap(
         Effect.forEach(Array.from(given), (job) => addPayload(job.value, job)),
         (jobs) => send("addMany", { jobs })
+      ),
+    change: (id, change) =>
+      Effect.flatMap(Effect.andThen(checkNames("change", change), timePayload(change)), (time) =>
+        send("change", { id, to: { ...time, priority: change.priority } })
       ),
     repeat: (id, times, value, options) =>
       Effect.flatMap(schedulePayload({ ...options, id, times, value }), (p) => send("repeat", p)),

@@ -30,6 +30,9 @@ import * as Gates from "./gates.ts"
 /** Most jobs of the first read of a wait queue, when several slots may be free. */
 const maxFirstRead = 16
 
+/** The fields of a job that has left its group. */
+export const outside = { position: undefined, slot: undefined, isHeld: undefined, since: undefined }
+
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
 export const firstOf = (cells: JobCells, key: string, limit = 1): Range => ({ ...queueOf(cells, key), limit })
 const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1, reverse: true })

@@ -33,7 +33,7 @@ import { isTaken, type StoredJob, usedUntil } from "../JobKeys.ts"
 import type { Follows, JobRecord } from "../JobValue.ts"
 import * as Gates from "../limits/gates.ts"
 import * as Groups from "../limits/groups.ts"
-import { finiteMillis, startMillis } from "../newJob.ts"
+import { finiteMillis, optionsOf, startMillis } from "../newJob.ts"
 import { crashesInARow } from "../outputs/checkpoints.ts"
 import type { Reason } from "../outputs/failureOf.ts"
 import type { Output } from "../outputs/outputCodec.ts"
@@ -77,18 +77,6 @@ const maxLateMillis = 60_000
 const unreadableMillis = { min: 1_000, max: 60_000 }
 
 const removed = { state: "removed" }
-
-const outsideGroup = { position: undefined, slot: undefined, isHeld: undefined, since: undefined }
-
-/** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
-const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobRecord) => ({
-  name,
-  priority,
-  group,
-  timeout,
-  maxAttempts,
-  keepResult
-})
 
 /** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
 const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
@@ -167,11 +155,15 @@ export class JobStates extends JobCells {
     const { lastSerial, serial } = (next ?? job).record
     const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
     const record = { ...given.record, added, children, parents, told, serial, lastSerial }
-    if (!moves && group?.key === record.group?.key)
-      return this.replace(tx, job, {
-        ...given,
-        record: { ...record, state, ready, delayedAt, group, slot, position, isHeld, since }
-      })
+    // With a lower concurrency, the job may have no right to its slot. It then joins its group anew.
+    const losesSlot = slot !== undefined && (record.group?.concurrency ?? 0) < group!.concurrency
+    if (!moves && !losesSlot && group?.key === record.group?.key) {
+      this.replace(tx, job, { ...given, record: { ...record, state, ready, delayedAt, slot, position, isHeld, since } })
+      if (record.group === undefined || JSON.stringify(group) === JSON.stringify(record.group)) return
+      // The job has other limits for its group now, which may let jobs start, or hold them back.
+      this.applyGate(tx, record.group.key)
+      return Groups.fill(tx, this, record.group)
+    }
     const kept =
       isHeld === true
         ? { state: "waiting" as const, ready: since! }
@@ -274,7 +266,7 @@ export class JobStates extends JobCells {
     Groups.leave(tx, this, job, (leaving) => {
       if (!isKept || hasNext === true) return this.discard(tx, leaving)
       const told = Flows.toldAfter(record, settled)
-      this.replace(tx, leaving, { ...job, record: { ...record, ...outsideGroup, parents, told } })
+      this.replace(tx, leaving, { ...job, record: { ...record, ...Groups.outside, parents, told } })
     })
     if (hasNext === true) {
       const outcome = Outcomes.outcomeOf(record)
@@ -565,7 +557,7 @@ export class JobStates extends JobCells {
   private addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
     const id = scheduledId(schedule.id, ready)
     const { startWithin } = schedule.record.schedule!
-    const times = { ready, scheduled: ready, startBy: startWithin && finiteMillis(ready + startWithin) }
+    const times = { ready, scheduled: ready, startWithin, startBy: startWithin && finiteMillis(ready + startWithin) }
     const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ...times }
     const value = this.getValue(tx, schedule)
     // Only an incomplete import leaves a schedule without a value.

@@ -12,6 +12,10 @@ export const missesDeadline = ({ checkpoint, startBy }: JobRecord, millis: numbe
 export const missedDeadline = ({ failure, startBy }: JobRecord): string =>
   `It did not start by ${new Date(startBy!).toISOString()}, the end of its \`startWithin\`${failure === undefined ? "" : `. Its last error: ${failure}`}`
 
+/** Whether the time of a job that has not started has come. Its group, its children or its id may still block it. */
+export const isDue = ({ follows, isHeld, state }: JobRecord): boolean =>
+  follows === undefined ? state !== "delayed" || isHeld === true : follows.isDelayed !== true
+
 /** Gives a new job another time. Its deadline counts from there. */
 export const withTime = (record: JobRecord, ready: number): JobRecord => ({
   ...record,
