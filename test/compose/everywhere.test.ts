@@ -12,7 +12,7 @@ import { type Place, places } from "./places.ts"
 import { Failures } from "./served.ts"
 
 /** Advice that needs a place outside the transaction. */
-const leaving = /outside|(before|after|around) the transaction|out of it|same store/
+const leaving = /outside|(before|after|around) the transaction|out of it|provide the same store/
 
 /** Returns the advice that a cell must give, or `undefined` if its call must work. */
 const adviceOf = ({ kind: place }: Place, { count, kind, name }: Feature): RegExp | undefined => {

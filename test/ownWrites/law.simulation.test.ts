@@ -16,7 +16,7 @@ const programsPerOperation = Number(process.env["WEFT_HISTORIES"] ?? (isFullScal
 const maxExtraPrograms = 300
 
 const isRefusal = (result: string) =>
-  /^fails: .*before this transaction has committed\..* after the transaction/.test(result)
+  /^fails: .*before this transaction has committed\..* (after the|in a later) transaction/.test(result)
 
 /** Returns a trace of both runs if they differ. Adds the operations that have succeeded in the transaction to `reached`. */
 const differenceOf = async (program: Program, reached?: Set<string>): Promise<string | undefined> => {

@@ -20,7 +20,7 @@ const together = <A, R, R2>(first: Effect.Effect<unknown, StoreError, R>, second
   Tx.transact(Effect.andThen(first, second))
 
 const isRefused = <R>(effect: Effect.Effect<unknown, StoreError, R>) =>
-  fails(effect, "InvalidInput", /before this transaction has committed.* after the transaction/)
+  fails(effect, "InvalidInput", /before this transaction has committed.* (after the|in a later) transaction/)
 
 const nextOf = ({ take }: DTopic.Subscription<number>) => Tx.transact(Effect.map(take, (message) => message.value))
 
