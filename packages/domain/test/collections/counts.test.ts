@@ -106,3 +106,26 @@ it("a count outlives its snapshot", async () => {
   const raiseEpoch = (page: number) => (page === 3 ? server.raiseEpoch!(0) : Effect.void)
   expect(await runWatched(posts.by.tag.count(), raiseEpoch)).toBe(rows)
 })
+
+it("a count of a whole map reads no entry, and leaves out those that have expired", () =>
+  new Sim().run(
+    Effect.gen(function* () {
+      const notes = DMap.make("notes", { key: Schema.Int, value: Schema.Int })
+      const store = MemoryBackend.make()
+      const writer = yield* FarStore.openProcess(store)
+      yield* writer.run(notes.setMany(tags.map((key) => [key, 0])))
+      let cells = 0
+      const read: typeof store.read = (request) =>
+        Effect.tap(store.read(request), ({ ranges }) => Effect.sync(() => (cells += ranges.flat().length)))
+      const { run } = yield* FarStore.openProcess(FarStore.remote({ ...store, read }))
+      expect(yield* run(Effect.all([notes.count(), notes.count({})]))).toEqual([pageItems, pageItems])
+      expect(cells).toBeLessThan(10)
+      const withOwnWrites = Effect.gen(function* () {
+        yield* Effect.all([notes.set(0, 1), notes.set(-1, 1)])
+        const before = yield* notes.count()
+        yield* notes.set(1, 1, { timeToLive: 0 })
+        return [before, yield* notes.count(), yield* notes.count({ limit: 3 })]
+      })
+      expect(yield* run(Tx.transact(withOwnWrites))).toEqual([pageItems + 1, pageItems, 3])
+    }).pipe(withoutReports, Effect.scoped, Effect.orDie)
+  ))

@@ -62,7 +62,7 @@ export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.J
     return shape?.t === "array" ? json.map((part, i) => withDates(shape.elements[i]?.shape, part)) : json
   if (!isRecord(json)) return json
   const times = timeFieldsIn(shape).filter((name) => typeof json[name] === "number")
-  return { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
+  return times.length === 0 ? json : { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
 }
 
 /** Returns a function that makes the columns of a value, or of the reason why it can't be read. */

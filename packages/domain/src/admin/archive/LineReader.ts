@@ -8,6 +8,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { NeedsEffect } from "../../schema/Codec.ts"
 import { Comparison, type Verdict } from "../../schema/Comparison.ts"
+import * as FastParser from "../../schema/fast/FastParser.ts"
 import { sortable } from "../../schema/keyOrder.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import type { Partition } from "../../transaction/client/StoreClient.ts"
@@ -57,10 +58,9 @@ export class LineReader {
       // A key Schema with a type of the application's own can't be restored. Any key is accepted then.
       const restored = () =>
         Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
-      const decode = Schema.decodeUnknownOption(
-        ((i + 1 === this.own?.number && key && sortable(key)) || restored()) as Schema.Codec<unknown>
-      )
-      return (part) => Option.isSome(decode(part))
+      const keys = ((i + 1 === this.own?.number && key && sortable(key)) || restored()) as Schema.Codec<unknown>
+      const decoders = [FastParser.decodeOption(keys), Schema.decodeUnknownOption(keys)]
+      return (part) => decoders.some((decode) => Option.isSome(decode(part)))
     })
   }
 
@@ -79,7 +79,7 @@ export class LineReader {
     const { base, description, layout } = this.collection
     const text = typeof schema === "number" ? this.schemas.textOf(schema) : undefined
     if (text === undefined) return Effect.fail("names a schema that the first line does not have")
-    const decoded = lineCodecOf(layout.schemaOf(json)).decode(json)
+    const decoded = Result.try(() => lineCodecOf(layout.schemaOf(json)).decode(json))
     if (Result.isFailure(decoded)) return Effect.fail(doesNotFit(decoded.failure))
     const line = decoded.success
     if (layout.keyOf !== undefined && !this.keyTests.some((fits) => fits(layout.keyOf!(line)))) {

@@ -14,6 +14,7 @@ import { headerBytes, withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
 import { codecOf } from "../../collections/base/Collection.ts"
 import { DocNode } from "../../collections/doc/DocNode.ts"
+import * as FastParser from "../../schema/fast/FastParser.ts"
 import { markKey } from "../../schema/json/forms.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { Codec } from "../../schema/Codec.ts"
@@ -66,6 +67,12 @@ const decodeBytes = Schema.decodeUnknownSync(StoredBytes)
 /** Whether a value was exported as its bytes. */
 export const isBytes = (json: unknown): boolean => (json as Schema.JsonObject | null)?.[markKey] === "stored"
 
+/** A loop is several times as fast as `every`. */
+const isSame = (a: Uint8Array, b: Uint8Array): boolean => {
+  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
+  return a.length === b.length
+}
+
 interface Converter {
   readonly toJson: (value: unknown) => Schema.Json
   readonly fromJson: (json: unknown) => unknown
@@ -92,8 +99,8 @@ export class ValueText {
     // A restored Schema needs no services.
     const json = JsonCodec.of(part.schema as Schema.Codec<unknown, unknown>)
     const converter = {
-      toJson: Schema.encodeUnknownSync(json),
-      fromJson: Schema.decodeUnknownSync(json, { onExcessProperty: "error" })
+      toJson: FastParser.encodeSync(json),
+      fromJson: FastParser.decodeSync(json, { onExcessProperty: "error" })
     }
     this.converters.set(part, converter)
     return converter
@@ -108,7 +115,7 @@ export class ValueText {
       Result.try(() => {
         const json = this.converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
         const again = this.fromJson(json, path, key)
-        return again.length === bytes.length && again.every((byte, i) => byte === bytes[i]) ? json : undefined
+        return isSame(again, bytes) ? json : undefined
       })
     const json = readable && Result.getOrUndefined(readable)
     return json === undefined ? encodeBytes({ [markKey]: "stored", value: bytes }) : json

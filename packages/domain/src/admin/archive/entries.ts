@@ -4,7 +4,7 @@
  * check, so all values come as JSON.
  */
 import type * as Effect from "effect/Effect"
-import * as Schema from "effect/Schema"
+import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection, codecOf } from "../../collections/base/Collection.ts"
@@ -14,6 +14,7 @@ import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import * as FastParser from "../../schema/fast/FastParser.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
@@ -81,13 +82,13 @@ export const describe = (
   }))
 }
 
-const keyToJson = Schema.encodeUnknownSync(PartJson)
+const keyToJson = FastParser.encodeSync(PartJson)
 
 /** Returns a function that converts the stored values of one Schema. */
 const readerOf = (shape: Shape) => {
   const { schema } = restoreSchema(shape, "bounded")
   const codec = codecOf(schema)
-  const toJson = Schema.encodeUnknownSync(JsonCodec.of(schema))
+  const toJson = FastParser.encodeSync(JsonCodec.of(schema))
   return ({ bytes }: Value, cell: string): Schema.Json =>
     toJson(codec.decode(new Value(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes), cell))
 }

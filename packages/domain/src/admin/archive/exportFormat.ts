@@ -3,9 +3,9 @@
  * checks which collections can be exported or imported together.
  */
 import * as Schema from "effect/Schema"
-import type * as Result from "effect/Result"
 import type { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
+import * as FastParser from "../../schema/fast/FastParser.ts"
 import type { Layout, Line } from "./Layout.ts"
 import { layoutOf } from "./layouts.ts"
 
@@ -84,7 +84,8 @@ export const endLine = JSON.stringify({ end: true })
 interface LineCodec {
   /** What was read from a store always fits. */
   readonly encode: (line: Line) => unknown
-  readonly decode: (json: unknown) => Result.Result<Line, Schema.SchemaError>
+  /** Throws an error that says why the JSON does not fit. */
+  readonly decode: (json: unknown) => Line
 }
 
 const codecs = new WeakMap<object, LineCodec>()
@@ -95,8 +96,8 @@ export const lineCodecOf = (schema: Schema.Codec<Line, unknown>): LineCodec => {
   if (known !== undefined) return known
   const json = Schema.toCodecJson(schema)
   const codec = {
-    encode: Schema.encodeUnknownSync(json),
-    decode: Schema.decodeUnknownResult(json, { onExcessProperty: "error" })
+    encode: FastParser.encodeSync(json),
+    decode: FastParser.decodeSync(json, { onExcessProperty: "error" })
   }
   codecs.set(schema, codec)
   return codec

@@ -116,20 +116,28 @@ export const filteredItems = (
   return out
 }
 
-/** The number of items that have not expired. */
-export const size = (base: Collection<any>, tx: TxView): number => {
+/** The number of items, without reading any. `undefined` if one may have expired. */
+export const sizeUnlessExpired = (base: Collection<any>, tx: TxView): number | undefined => {
   const all = tx.counter(base.sizeKey)
   if (all === 0) return 0
-  // Look up the earliest expiry time. If no item has one, the expiry index is empty, and `size` needs no further read.
+  // Look up the earliest expiry time. If no item has one, the expiry index is empty, and no further read is needed.
   const next = nextExpiry(base, tx, base.index)
   if (next === undefined || !hasExpired(tx, next)) return all
+  scheduleEviction(tx, base.expiring!, next, "foreignWrite")
+  return undefined
+}
+
+/** The number of items that have not expired. */
+export const size = (base: Collection<any>, tx: TxView): number => {
+  const known = sizeUnlessExpired(base, tx)
+  if (known !== undefined) return known
   // The counter includes expired items that are still stored, so these are subtracted. The result changes again when
   // the next item expires, and `noteLiveRead` tells the engine that time.
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) noteLiveRead(tx, later)
-  scheduleEviction(tx, base.expiring!, next, "foreignWrite")
   const due = expiredItems(base, tx, undefined)
-  return all - due.filter(({ cellKey, stored }) => stored && base.isExpired(tx, stored, cellKey)).length
+  const expired = due.filter(({ cellKey, stored }) => stored && base.isExpired(tx, stored, cellKey))
+  return tx.counter(base.sizeKey) - expired.length
 }
 
 /** The first expiry time in the expiry index after `from`. */

@@ -157,7 +157,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few
    *   pages. Only inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an
-   *   index, and the entry in a map.
+   *   index, and the entry in a map. Without a range, a map is counted as by `size` and reads no entry, unless one has
+   *   expired and is not deleted yet.
    *
    * @example
    * ```ts run

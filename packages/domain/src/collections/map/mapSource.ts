@@ -7,6 +7,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
 import { isExpired } from "../../core/values/ValueMetadata.ts"
+import { isPlain } from "../../schema/json/unknownJson.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../store/scan.ts"
@@ -16,9 +17,11 @@ import { countWork } from "../../transaction/run/countWork.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { RangePart } from "../base/inPages.ts"
-import { liveItems } from "../base/Items.ts"
+import { liveItems, sizeUnlessExpired } from "../base/Items.ts"
 import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 import { planPage } from "./pages.ts"
+
+const isEmptyObject = (range: object): boolean => isPlain(range) && Object.keys(range).length === 0
 
 export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource<K, K, V> => {
   const itemsOf = (tx: TxView, range: Range<K> | undefined, part: RangePart) =>
@@ -37,6 +40,10 @@ export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource
         return use(tx, pageOf(liveItems(base, tx, cells)))
       }),
     cellsOf: (_, range) => [rangeOf(base.items, key, range)],
+    knownCount: (range) =>
+      range === undefined || isEmptyObject(range)
+        ? base.checkedOperation("count", (tx) => sizeUnlessExpired(base, tx))
+        : undefined,
     scan: (range) => Stream.unwrap(scanEntries(base, key, range))
   }
 }

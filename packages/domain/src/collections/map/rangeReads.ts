@@ -2,6 +2,7 @@
  * Implements the reads of ranges (`entries`, `keys`, `count`, `page` and so on) once, for maps and indexes alike. The
  * `EntrySource` finds the stored entries in its order, and this file pages and decodes them.
  */
+import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { countInPages, firstRow, inPages } from "../base/inPages.ts"
 import { decodeEntries, decodeKey, decodeValues, type EntrySource } from "./EntrySource.ts"
@@ -30,10 +31,13 @@ export const rangeReads = <I, K, V>(source: EntrySource<I, K, V>): RangeReads<I,
         const decoded = base.values.decode(tx, value, key)
         return Option.some([decodeKey(source, key), decoded] as const)
       }),
-    count: (range) =>
-      countInPages(base, source.labelOf("count"), (page) =>
+    count: (range) => {
+      const counted = countInPages(base, source.labelOf("count"), (page) =>
         source.readKeys("count", range, page, (cellKeys) => cellKeys)
-      ),
+      )
+      const known = source.knownCount?.(range)
+      return known === undefined ? counted : Effect.flatMap(known, (n) => (n === undefined ? counted : Effect.succeed(n)))
+    },
     page: (options) =>
       source.readPage(options, (tx, page) => ({ ...page, entries: decodeEntries(source, tx, page.entries) })),
     stream: (range) => streamEntries(source, range)

@@ -180,9 +180,14 @@ const isPaths = (json: unknown): json is ReadonlyArray<Path> => Array.isArray(js
 /** Undoes the escapes that `JsonCodec` adds to marks within a value of `Schema.Json`. */
 const unescaped = (json: Json): Json => mapParts(isMarked(json, "literal") ? json.value : json, unescaped)
 
+const hasLabel = (json: Json): boolean =>
+  typeof json === "object" && json !== null && (isMarked(json, labelName) || Object.values(json).some(hasLabel))
+
 /** Hides the secrets of all labelled parts of some JSON. It keeps their labels. */
-export const hideLabelled = (json: Json): Json => {
-  if (!isMarked(json, labelName)) return mapParts(json, hideLabelled)
+export const hideLabelled = (json: Json): Json => (hasLabel(json) ? copyHidingLabelled(json) : json)
+
+const copyHidingLabelled = (json: Json): Json => {
+  if (!isMarked(json, labelName)) return mapParts(json, copyHidingLabelled)
   const paths = json["paths"]
   // A user may have stored JSON that only looks like a label, so `paths` must be checked.
   return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(unescaped(json.value), paths) } : json

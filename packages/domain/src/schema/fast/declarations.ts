@@ -97,7 +97,7 @@ export const transformedPart = (ast: SchemaAST.Declaration, position: Position, 
 }
 
 /** Returns one direction of a transformation. The function declines if the transformation fails or would suspend. */
-const functionOf = (getter: SchemaGetter.Getter<any, any, any>): ((value: unknown) => unknown) => {
+export const functionOf = (getter: SchemaGetter.Getter<any, any, any>, options = parseOptions): ((value: unknown) => unknown) => {
   switch (getter._tag) {
     case "Passthrough":
       return (value) => value
@@ -105,7 +105,7 @@ const functionOf = (getter: SchemaGetter.Getter<any, any, any>): ((value: unknow
       return (value) => getter.transform(value)
     case "TransformEffect":
       return (value) => {
-        const effect = getter.transform(value, parseOptions)
+        const effect = getter.transform(value, options)
         return Exit.isExit(effect) && Exit.isSuccess(effect) ? effect.value : decline()
       }
     default:

@@ -1,6 +1,6 @@
 /**
  * Lets any step of the fast codec give up. The codec supports only the common cases, and leaves all others to
- * `SchemaBinary` (`FastCodec.ts`).
+ * `SchemaBinary` (`FastCodec.ts`). `FastParser.ts` leaves them to Effect's parser in the same way.
  */
 
 /** Made once, because nobody reads its stack. */

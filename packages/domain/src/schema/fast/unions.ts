@@ -100,7 +100,7 @@ const isBare = (ast: AST): boolean => ast.checks === undefined && ast.encoding =
 const isBareLiteral = (ast: AST): ast is SchemaAST.Literal => ast._tag === "Literal" && isBare(ast)
 
 /** A literal in a tuple is a tag, too. Such a member is left to `SchemaBinary`. */
-const isTaggedTuple = (ast: AST): boolean => {
+export const isTaggedTuple = (ast: AST): boolean => {
   const encoded = SchemaAST.toEncoded(ast)
   return encoded._tag === "Arrays" && encoded.elements.some(SchemaAST.isLiteral)
 }

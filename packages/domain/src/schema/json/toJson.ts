@@ -2,7 +2,10 @@
 import * as Formatter from "effect/Formatter"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as FastParser from "../fast/FastParser.ts"
 import * as JsonCodec from "./JsonCodec.ts"
+
+const keepsAll = { onExcessProperty: "error" } as const
 
 /**
  * Returns a function that encodes a value by the first Schema that keeps all of it. A value that fits none is encoded
@@ -11,9 +14,11 @@ import * as JsonCodec from "./JsonCodec.ts"
 export const toJsonBy = (...schemas: ReadonlyArray<Schema.Codec<unknown, unknown> | undefined>) => {
   let encoders: ReadonlyArray<(value: unknown) => Option.Option<Schema.Json>> | undefined
   return (value: unknown): Schema.Json => {
-    encoders ??= [...schemas, Schema.Unknown].flatMap((schema) =>
-      schema === undefined ? [] : [Schema.encodeUnknownOption(JsonCodec.of(schema), { onExcessProperty: "error" })]
-    )
+    encoders ??= [...schemas, Schema.Unknown].flatMap((schema) => {
+      if (schema === undefined) return []
+      const json = JsonCodec.of(schema)
+      return [FastParser.encodeOption(json, keepsAll), Schema.encodeUnknownOption(json, keepsAll)]
+    })
     for (const encode of encoders) {
       const json = encode(value)
       if (Option.isSome(json)) return json.value
