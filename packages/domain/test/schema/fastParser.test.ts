@@ -59,7 +59,7 @@ class Counts {
 
   /** Compares both parsers in one direction, and returns the result of Effect's. */
   compare(direction: "encode" | "decode", codec: AnyCodec, input: unknown, options: SchemaAST.ParseOptions) {
-    const expected = Schema[`${direction}UnknownExit`](codec, options)(input)
+    const expected = Schema.decodeUnknownExit(direction === "encode" ? Schema.flip(codec) : codec, options)(input)
     const fast = FastParser[`${direction}Option`](codec, options)(input)
     this[Exit.isFailure(expected) ? "refused" : Option.isSome(fast) ? "taken" : "left"]++
     if (Option.isSome(fast))
@@ -116,8 +116,8 @@ it("gives what Effect gives for unusual Schemas and values", () => {
   const withDefault = Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(5)))
   const inputs = [
     ...misfits,
-    ...[{ a: 1 }, { a: undefined }, { a: "1" }, { a: 1, b: 2 }, { a: Option.none() }, { a: 1, [Symbol("b")]: 2 }],
-    ...[Object.create({ a: 1 }), JSON.parse('{"__proto__":1}'), ["a", 1], ["a", 1, 2], ["a"], Array(1)]
+    { a: 1 }, { a: undefined }, { a: "1" }, { a: 1, b: 2 }, { a: Option.none() }, { a: 1, [Symbol("b")]: 2 },
+    Object.create({ a: 1 }), JSON.parse('{"__proto__":1}'), ["a", 1], ["a", 1, 2], ["a"], Array(1)
   ]
   const unusual: ReadonlyArray<Schema.Top> = [
     Struct({}),

@@ -62,7 +62,9 @@ export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.J
     return shape?.t === "array" ? json.map((part, i) => withDates(shape.elements[i]?.shape, part)) : json
   if (!isRecord(json)) return json
   const times = timeFieldsIn(shape).filter((name) => typeof json[name] === "number")
-  return times.length === 0 ? json : { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
+  return times.length === 0
+    ? json
+    : { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
 }
 
 /** Returns a function that makes the columns of a value, or of the reason why it can't be read. */
@@ -77,8 +79,11 @@ export const fieldsBy = (entry: Catalog.Entry) => {
   }
 }
 
+const parseJson = Schema.decodeEffect(Schema.fromJsonString(Schema.Unknown))
+
 /** Decodes the id of a row, or a cursor: the JSON of a value. */
 export const fromId = <A>(schema: Schema.Codec<A, unknown>, id: string): Effect.Effect<A, StoreError> =>
-  Effect.mapError(Schema.decodeEffect(Schema.fromJsonString(JsonCodec.of(schema)))(id), () =>
-    invalidInput(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
+  Effect.mapError(
+    Effect.flatMap(parseJson(id), (json) => Schema.decodeUnknownEffect(JsonCodec.of(schema))(json)),
+    () => invalidInput(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
   )

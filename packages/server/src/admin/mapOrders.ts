@@ -71,6 +71,8 @@ export interface FoundPage {
 interface Position {
   readonly cursor?: string | undefined
   readonly reverse?: boolean | undefined
+  /** The length of the page, only for the order of the keys. Default: `pageRows`. */
+  readonly rows?: number | undefined
 }
 
 export interface Order {
@@ -87,17 +89,21 @@ export interface Order {
 /** A person can page through keys that don't sort by value, too. They are then in the order of their stored form. */
 const anyOrder = { [inAnyOrder]: true }
 
+/** Returns the cursor at which the order of the keys goes on after an entry. */
+export const cursorAfter = (schema: AnySchema | undefined, { key }: Found): string =>
+  JSON.stringify(toJsonBy(schema)(key))
+
 const byKey = ({ handle, key }: StoredMap): Order => ({
   by: "key",
   key: key!,
   needsSecrets: false,
   // This uses `handle.results`, because `handle.page` fails as a whole if one value can't be read.
-  read: Effect.fnUntraced(function* (bounds, { cursor, reverse }) {
+  read: Effect.fnUntraced(function* (bounds, { cursor, reverse, rows = pageRows }) {
     const last = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
     const behind = reverse === true ? { until: last, reverse } : { after: last }
-    const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...behind, ...anyOrder, limit: pageRows + 1 })
-    const found = entries.slice(0, pageRows).map(([key, value]) => ({ key, value }))
-    return { found, next: entries.length > pageRows ? JSON.stringify(toJsonBy(key)(found.at(-1)!.key)) : undefined }
+    const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...behind, ...anyOrder, limit: rows + 1 })
+    const found = entries.slice(0, rows).map(([key, value]) => ({ key, value }))
+    return { found, next: entries.length > rows ? cursorAfter(key, found.at(-1)!) : undefined }
   })
 })
 
@@ -213,7 +219,7 @@ export const rowsOf = (entry: StoredMap, found: ReadonlyArray<Found>): ReadonlyA
   }))
 }
 
-interface Query extends Position {
+interface Query extends Omit<Position, "rows"> {
   readonly by?: By | undefined
   /** The beginning of a key of that order. */
   readonly search?: string | undefined

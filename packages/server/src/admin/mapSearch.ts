@@ -14,6 +14,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { By, pageRows, type SearchStep } from "../protocol/operators/AdminAnswers.ts"
 import { fromId, shapeOf, withDates } from "./columns.ts"
 import {
+  cursorAfter,
   type Found,
   type FoundPage,
   type OrderedMap,
@@ -31,6 +32,12 @@ import type { EntryOf, Read } from "./Viewer.ts"
  * characters of their JSON, or the matches that it has found.
  */
 const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
+
+/**
+ * The length of a page while nothing matches, and the entries so far are small. Pages of
+ * `pageRows` cost nearly twice as much for each entry. Longer ones would need much memory if large values follow.
+ */
+const longPageRows = 320
 
 /** The most unreadable entries that the result of one step lists. */
 const maxNamed = 10
@@ -100,6 +107,15 @@ const warningOfOlderSchemas = Effect.fnUntraced(function* ({ entry, hasMigration
   return `${JSON.stringify(entry.name)} may have entries in an older Schema. The search compares them as they are stored, so it may miss a field that was renamed or converted. \`Migrations.migrate\` rewrites them.`
 })
 
+/** About the length of the text of some JSON. Making that text would cost more than the comparison. */
+const charactersOf = (json: Schema.Json): number => {
+  if (typeof json !== "object" || json === null) return typeof json === "string" ? json.length + 2 : 8
+  let sum = 2
+  if (Array.isArray(json)) for (const item of json) sum += charactersOf(item)
+  else for (const name in json) sum += name.length + charactersOf((json as Schema.JsonObject)[name]!)
+  return sum
+}
+
 const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from: string | undefined) {
   const { entry, orders } = map
   const warning = from === undefined ? yield* warningOfOlderSchemas(map) : undefined
@@ -109,21 +125,27 @@ const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from
   const isInValue = valueTest((value: unknown) => {
     // This has masks in the place of hidden secrets, so no match depends on a secret.
     const json = entry.toJson(value)
-    characters += JSON.stringify(json).length
+    characters += charactersOf(json)
     return withDates(shape, json)
   }, text)
   const [found, unreadable]: [Array<Found>, Array<Found>] = [[], []]
   const isFull = () =>
     compared >= maxPerStep.entries || characters >= maxPerStep.characters || found.length >= maxPerStep.matches
   do {
-    const page = yield* pageIn(orders[0], "", { cursor })
-    for (const each of page.found) {
+    const areSmall = characters > 0 && characters / compared < maxPerStep.characters / maxPerStep.entries
+    const rows = Math.min(areSmall && found.length === 0 ? longPageRows : pageRows, maxPerStep.entries - compared)
+    const page = yield* pageIn(orders[0], "", { cursor, rows })
+    cursor = page.next
+    for (const [i, each] of page.found.entries()) {
+      if (found.length === maxPerStep.matches) {
+        cursor = cursorAfter(entry.key, page.found[i - 1]!)
+        break
+      }
+      compared++
       if (isInKey(each.key)) found.push(each)
       else if (Result.isFailure(each.value)) unreadable.push(each)
       else if (isInValue(each.value.success)) found.push(each)
     }
-    compared += page.found.length
-    cursor = page.next
     // A store in memory answers at once, and other callers of the server must get to run.
     yield* Effect.yieldNow
   } while (cursor !== undefined && !isFull())

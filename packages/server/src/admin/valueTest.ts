@@ -6,10 +6,16 @@ import { isMask } from "@weft/domain/core/values/Secrets"
 const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)
 
 /** A hidden secret contains nothing. Otherwise a search for "act" would select every value that has one. */
-const contains = (json: unknown, text: string): boolean =>
-  isNested(json)
-    ? !isMask(json) && Object.values(json).some((each) => contains(each, text))
-    : String(json).includes(text)
+const containing = (text: string) => {
+  // Making the text of a number is slow, and most searches have a letter that no number has.
+  const mayBeInNumber = /^[\d.e+-]*$/.test(text)
+  const contains = (json: unknown): boolean => {
+    if (typeof json === "string") return json.includes(text)
+    if (isNested(json)) return Object.values(json).some(contains) && !isMask(json)
+    return (mayBeInNumber || typeof json !== "number") && String(json).includes(text)
+  }
+  return contains
+}
 
 /** Whether some JSON only wraps its `value`: that of `Option.some`, or the mark that names a member of a union. */
 const isWrapper = (json: unknown): json is { readonly value: unknown } =>
@@ -31,9 +37,10 @@ const hasField = (json: unknown, path: ReadonlyArray<string>, text: string): boo
 export const valueTest = <A>(toJson: (value: A) => Schema.Json, text: string) => {
   const [, path, wanted] = /^([^=\s]*)=(.*)$/s.exec(text) ?? []
   const fields = path?.split(".").filter((name) => name !== "")
+  const contains = containing(text)
   return (value: A): boolean => {
     const json = toJson(value)
     // The text may also be a part of a URL, which has an equals sign of its own.
-    return (fields !== undefined && hasField(json, fields, wanted!)) || (path !== "" && contains(json, text))
+    return (fields !== undefined && hasField(json, fields, wanted!)) || (path !== "" && contains(json))
   }
 }

@@ -165,6 +165,17 @@ it("a search finds a field within an Option or a union, and a text that no key c
     }).pipe(Effect.scoped, Effect.provide(served()))
   ))
 
+it("a step ends at 50 matches also within a long page, and the next one goes on behind them", () =>
+  run(
+    Effect.gen(function* () {
+      const keys = Array.range(1_000, 1_199).map(String)
+      yield* notes.setMany(keys.map((key, i) => [key, i < 80 ? "x" : "y"]))
+      const { ids, steps } = yield* search("notes", "y")
+      expect(ids).toEqual(keys.slice(80))
+      expect(steps.map(({ compared }) => compared)).toEqual([0, 130, 50, 20])
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  ))
+
 it("a step ends early after large values", () =>
   run(
     Effect.gen(function* () {

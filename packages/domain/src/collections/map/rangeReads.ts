@@ -36,7 +36,9 @@ export const rangeReads = <I, K, V>(source: EntrySource<I, K, V>): RangeReads<I,
         source.readKeys("count", range, page, (cellKeys) => cellKeys)
       )
       const known = source.knownCount?.(range)
-      return known === undefined ? counted : Effect.flatMap(known, (n) => (n === undefined ? counted : Effect.succeed(n)))
+      return known === undefined
+        ? counted
+        : Effect.flatMap(known, (n) => (n === undefined ? counted : Effect.succeed(n)))
     },
     page: (options) =>
       source.readPage(options, (tx, page) => ({ ...page, entries: decodeEntries(source, tx, page.entries) })),

@@ -61,7 +61,7 @@ const optionOf = (ast: AST, options: Options | undefined): ((input: unknown) => 
 }
 
 /** The result for an input that Effect is sure to refuse. A union then tries its next member. */
-const misfit: unique symbol = Symbol("misfit")
+const misfit: unknown = {}
 
 /** Returns the output or `misfit`. If in doubt, it throws, which declines the whole value. */
 type Parser = (input: any) => unknown
@@ -80,7 +80,8 @@ const andThen = (first: Parser, second: Parser): Parser =>
       }
 
 /** Returns a node without its own transformations and checks. */
-const bare = (ast: AST): AST => copy(ast, { checks: undefined, encoding: undefined, encodingChecks: undefined } as object)
+const bare = (ast: AST): AST =>
+  copy(ast, { checks: undefined, encoding: undefined, encodingChecks: undefined } as object)
 
 /** Adds the checks of a node: `encodingChecks` test its input, and `checks` its output. */
 const withChecks = (parse: Parser, ast: AST): Parser => {

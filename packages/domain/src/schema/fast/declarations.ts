@@ -97,7 +97,10 @@ export const transformedPart = (ast: SchemaAST.Declaration, position: Position, 
 }
 
 /** Returns one direction of a transformation. The function declines if the transformation fails or would suspend. */
-export const functionOf = (getter: SchemaGetter.Getter<any, any, any>, options = parseOptions): ((value: unknown) => unknown) => {
+export const functionOf = (
+  getter: SchemaGetter.Getter<any, any, any>,
+  options = parseOptions
+): ((value: unknown) => unknown) => {
   switch (getter._tag) {
     case "Passthrough":
       return (value) => value
