@@ -116,8 +116,18 @@ it("gives what Effect gives for unusual Schemas and values", () => {
   const withDefault = Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(5)))
   const inputs = [
     ...misfits,
-    { a: 1 }, { a: undefined }, { a: "1" }, { a: 1, b: 2 }, { a: Option.none() }, { a: 1, [Symbol("b")]: 2 },
-    Object.create({ a: 1 }), JSON.parse('{"__proto__":1}'), ["a", 1], ["a", 1, 2], ["a"], Array(1)
+    { a: 1 },
+    { a: undefined },
+    { a: "1" },
+    { a: 1, b: 2 },
+    { a: Option.none() },
+    { a: 1, [Symbol("b")]: 2 },
+    Object.create({ a: 1 }),
+    JSON.parse('{"__proto__":1}'),
+    ["a", 1],
+    ["a", 1, 2],
+    ["a"],
+    Array(1)
   ]
   const unusual: ReadonlyArray<Schema.Top> = [
     Struct({}),
