@@ -12,6 +12,7 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import { JobCells } from "../../src/jobs/stored/JobCells.ts"
 import type { Write } from "../../src/core/commits/Commit.ts"
 import { DJobs, Store, Tx } from "../../src/index.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Union([Schema.Int, Schema.String]) })
@@ -126,4 +127,23 @@ it("a large value is written once, whatever becomes of its job", async () => {
     yield* Effect.andThen(jobs.retry(id), jobs.process(Effect.succeed))
   })
   expect((await setsOf(steps)).filter(({ value }) => value.size > 20_000)).toHaveLength(1)
+})
+
+it("an idle worker does not read again at the end of each wait", () => {
+  const server = MemoryBackend.make()
+  let reads = 0
+  const read: Backend["Service"]["read"] = (request) =>
+    Effect.suspend(() => {
+      reads++
+      return server.read(request)
+    })
+  return Effect.gen(function* () {
+    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
+    yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
+    yield* Effect.sleep("4 seconds")
+    reads = 0
+    yield* Effect.sleep("25 seconds")
+    // Ten looks of the worker, and ten at the sessions. Without a read cache, each wait begins with five reads.
+    expect(reads).toBe(70)
+  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
 })

@@ -334,18 +334,21 @@ export class Maintenance {
    * jobs that are set aside change, and for the scheduler when work is due.
    */
   private wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextRound, name: WorkerName) {
-    if (isBusy || untilMillis <= nowMillis) return Effect.sleep(Math.max(0, untilMillis - nowMillis))
-    return this.base.operation("due", (tx) => {
+    const sleep = Effect.sleep(Math.max(0, untilMillis - nowMillis))
+    if (isBusy || untilMillis <= nowMillis) return sleep
+    const changed = this.base.operation("due", (tx) => {
       const { scheduler, setAsideCounter } = this.cells
       tx.prefetch([scheduler, setAsideCounter], [])
       if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
       if (isScheduler ? !this.isScheduler(tx, name) : this.cells.schedulerOf(tx) === undefined) return
-      const next = Math.min(untilMillis, isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
+      const next = isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity
       // The wait is over if the time has come, or if the clock was set back since the round.
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
-      tx.wakeAt(next)
+      if (next < untilMillis) tx.wakeAt(next)
       throw retry
     })
+    // A transaction that ends by itself asks the store whether its reads are still valid. An idle worker saves that call.
+    return Effect.raceFirst(changed, sleep)
   }
 
   /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
