@@ -1,7 +1,7 @@
 /** Which notifications a commit sends. A poll would find the commit, too, so the laws of streams don't show that. */
 import * as PgConnection from "@effect/sql-pg/PgConnection"
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Queue, Redacted, Stream } from "effect"
+import { Effect, Exit, Fiber, Option, Queue, Redacted, Scope, Stream } from "effect"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/testing/until"
@@ -35,6 +35,33 @@ onPostgres("notifications", ({ fresh, url }) => {
           }
         }
       })
+  )
+
+  it.live("a new stream does not wait until the process has left all channels of a closed store", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const options = { ...tap.options, schema: fresh().schema, pollMillis: 3_600_000 }
+      const follow = Effect.fnUntraced(function* (client: Client, count: number) {
+        const starts = Array.from({ length: count }, (_, i) => encode([`map ${i}`]))
+        const ranges = starts.map((start) => ({ start, end: prefixEnd(start) }))
+        return client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(Stream.runDrain)
+      })
+      const closing = yield* Scope.fork(yield* Effect.scope)
+      const old = new Client(yield* Scope.provide(PostgresBackend.make({ ...options, namespace }), closing))
+      const later = yield* follow(new Client(yield* PostgresBackend.make(options)), 1)
+      yield* Effect.forkIn(yield* follow(old, 20), closing)
+      // The process also listens to the name of the schema.
+      yield* until(() => tap.listens.length === 21)
+
+      tap.holdResponses()
+      yield* Scope.close(closing, Exit.void)
+      tap.listens.length = tap.calls.length = 0
+      yield* Effect.forkScoped(later)
+      yield* until(() => tap.calls.includes("read_log"))
+      tap.releaseResponses()
+      yield* until(() => tap.listens.includes("LISTEN"))
+      assert.isBelow(tap.listens.indexOf("LISTEN"), 5)
+    })
   )
 
   it.live("a quiet process announces its commit before it has the response, and shows only a version", () =>

@@ -8,6 +8,8 @@ export class Wiretap {
   maxConnections = 0
   /** The function of each statement that was sent, such as `commit_batch`. */
   readonly calls: Array<string> = []
+  /** `LISTEN` or `UNLISTEN`, for each of these statements. */
+  readonly listens: Array<string> = []
   /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
   readonly options: { readonly client: { readonly config: object }; readonly replyMillis: number }
   private readonly sockets = new Set<net.Socket>()
@@ -33,7 +35,9 @@ export class Wiretap {
     socket.once("close", () => this.openConnections--)
     const write = socket.write.bind(socket)
     socket.write = (bytes: Uint8Array) => {
-      const name = /pg_notify|\w+(?=\(\$1)/.exec(Buffer.from(bytes.subarray(0, 200)).toString("latin1"))?.[0]
+      const text = Buffer.from(bytes.subarray(0, 200)).toString("latin1")
+      this.listens.push(...(text.match(/(UN)?LISTEN/g) ?? []))
+      const name = /pg_notify|\w+(?=\(\$1)/.exec(text)?.[0]
       if (name !== undefined) this.calls.push(name)
       return write(bytes)
     }

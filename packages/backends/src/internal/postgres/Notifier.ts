@@ -159,7 +159,13 @@ const listenToChannels = Effect.fnUntraced(function* (connection: Connection, wa
     watchers.hasOtherNames.closeUnsafe()
     for (const name of watchers.byName.keys())
       if (!FiberMap.hasUnsafe(fibers, name)) yield* FiberMap.run(fibers, name, receive(name))
-    for (const [name] of Array.from(fibers)) if (!watchers.byName.has(name)) yield* FiberMap.remove(fibers, name)
+    // Each `UNLISTEN` takes a round trip, and stores that close together leave thousands of names. New names go first,
+    // because their watchers have only the poll until then.
+    for (const [name] of Array.from(fibers)) {
+      if (watchers.byName.has(name)) continue
+      yield* FiberMap.remove(fibers, name)
+      if (watchers.hasOtherNames.isOpen()) break
+    }
     yield* watchers.hasOtherNames.await
   })
   return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
