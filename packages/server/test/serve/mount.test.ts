@@ -2,20 +2,21 @@
 import { once } from "node:events"
 import * as fs from "node:fs"
 import * as http from "node:http"
-import type { AddressInfo } from "node:net"
+import { type AddressInfo, connect } from "node:net"
 import * as os from "node:os"
 import * as path from "node:path"
 import { text } from "node:stream/consumers"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { WebSocket, WebSocketServer } from "@effect/platform-node/NodeWS"
 import { serve as serveHono } from "@hono/node-server"
-import { Context, Effect, Exit, Layer, Scope, Stream } from "effect"
+import { Context, Effect, Exit, Layer, Logger, References, Scope, Stream } from "effect"
 import { HttpRouter, HttpServer, HttpServerResponse } from "effect/http"
 import { RpcSerialization, RpcServer } from "effect/rpc"
 import express from "express"
 import { Hono } from "hono"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import * as Api from "../../src/Api.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -116,6 +117,32 @@ describe.for(Object.entries(servers))("in %s", ([, start]) => {
 })
 
 describe("a mount", () => {
+  it("logs a request that it refuses, but not a client that has left before its upgrade", () =>
+    inStore(
+      Effect.gen(function* () {
+        const logs: Array<string> = []
+        const logged = Layer.merge(
+          Logger.layer([Logger.make(({ message }) => logs.push(String(message)))]),
+          Layer.succeed(References.MinimumLogLevel, "Warn")
+        )
+        const server = yield* listening((ready) => http.createServer().listen(0, "127.0.0.1", ready))
+        yield* Effect.provide(Layer.build(StoreServer.layerMount(app, { ...options, server })), logged)
+        const { port } = server.address() as AddressInfo
+        // The server sees such a socket if the client leaves while a route waits, as for a tenant to open.
+        server.prependOnceListener(
+          "upgrade",
+          (_, socket) => void Object.defineProperty(socket, "readable", { value: false })
+        )
+        for (const key of ["Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n", "Origin: https://other.example\r\n"]) {
+          const request = `GET /weft HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n${key}\r\n`
+          const socket = connect(port, "127.0.0.1", () => socket.write(request))
+          yield* Effect.promise(() => once(socket.resume(), "close"))
+        }
+        yield* until(() => logs.length > 0)
+        expect(logs).toEqual([expect.stringMatching(/^Refused a client .* not among the origins/)])
+      })
+    ))
+
   it("that anyone could use does not start", () =>
     inStore(
       Effect.gen(function* () {

@@ -185,11 +185,15 @@ const accountOf = (socket: net.Socket, { memory, refused }: Options) =>
 
 const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
 
-/** Returns a function that waits for the WebSocket of a connection, or for the reason why there is none. */
+/**
+ * Returns a function that waits for the WebSocket of a connection, or for the reason why it is refused. The result is
+ * `undefined` if the client has left before it got a response.
+ */
 const upgrader = (options: Options) => {
   type Result =
     | { readonly webSocket: WebSocket; readonly stream: Duplex; readonly request: http.IncomingMessage }
     | string
+    | undefined
   const waiting = new WeakMap<Duplex, { readonly account: Account; readonly finish: (result: Result) => void }>()
   const webSockets = new WebSocketServer({
     noServer: true,
@@ -216,8 +220,11 @@ const upgrader = (options: Options) => {
     Effect.callback<Result>((resume) => {
       const finish = (result: Result) => resume(Effect.succeed(result))
       waiting.set(socket, { account, finish })
-      if (socket.destroyed) return finish("it has left")
-      socket.once("close", () => finish("it sent an HTTP request that opens no WebSocket"))
+      if (socket.destroyed) return finish(undefined)
+      const { bytesWritten } = socket
+      socket.once("close", () =>
+        finish(socket.bytesWritten > bytesWritten ? "it sent an HTTP request that opens no WebSocket" : undefined)
+      )
       if (pending !== undefined) return upgrade(pending.request, socket, pending.head)
       parser.emit("connection", socket)
       socket.resume()
@@ -243,6 +250,7 @@ export const acceptWebSockets = (
           const who = socket.remoteAddress
           const account = yield* accountOf(socket, options)
           const result = yield* Effect.onInterrupt(upgrade(socket, pending, account), close)
+          if (result === undefined) return
           if (typeof result === "string") {
             socket.destroySoon()
             return yield* options.refused({ what: "client", reason: "WebSocket", who, message: result })
