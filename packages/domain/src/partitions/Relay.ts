@@ -3,7 +3,7 @@
  * their target (`Outbox.ts`). A sender does so at once after its commit. Workers look every few seconds for what a
  * sender has left behind.
  */
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../backend/copies.ts"
 import { invalidInput, isOutage } from "../backend/errors.ts"
@@ -12,6 +12,7 @@ import * as Description from "../collections/base/Description.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
 import { outsideLocks } from "../sessions/eventually.ts"
 import { Store } from "../store/Store.ts"
+import { IsAudited } from "../transaction/client/IsAudited.ts"
 import { despiteOutages } from "../transaction/run/patiently.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { Outbox } from "./Outbox.ts"
@@ -111,7 +112,9 @@ export class Relay<E> {
         state.isNeeded = false
         return Effect.andThen(attempt, next)
       })
-      return Effect.asVoid(this.stores.fork(Effect.provideContext(outsideLocks(next), context)))
+      // A relay carries the jobs of all senders, so no audit log may name the one who has started it.
+      const services = Context.add(context, IsAudited, false)
+      return Effect.asVoid(this.stores.fork(Effect.provideContext(outsideLocks(next), services)))
     }).pipe(Effect.uninterruptible)
   }
 }

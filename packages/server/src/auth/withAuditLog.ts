@@ -20,7 +20,7 @@ import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
-import { type Attempt, Description, type Participant, storeMillis } from "@weft/domain/internal"
+import { type Attempt, Description, IsAudited, type Participant, storeMillis } from "@weft/domain/internal"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller } from "./Caller.ts"
@@ -54,9 +54,6 @@ const recordOf = (
   }
   return withExpiry(base.codec!.encode(commit, schemaNumber, base.items), atMillis + base.timeToLiveMillis)
 }
-
-/** Whether a fiber works for a server with an audit log. The application's own fibers share its `Store`, and don't. */
-export const IsAudited = Context.Reference<boolean>("@weft/server/IsAudited", { defaultValue: () => false })
 
 /**
  * Makes the transactions of `Store` append their records: those of fibers with `IsAudited`, in the name of their

@@ -165,6 +165,24 @@ describe("a function with a partition", () => {
     )
   )
 
+  it("is audited for a job that it sends, but not for the relay, which carries the jobs of all users", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* world({ ...tokens, audit: true })
+        const { use } = yield* client({ token: tokens.users.shop })
+        yield* local(Rights.rights.set("shop", { functions: ["deposit", "credit"] }))
+        // The first call in a partition opens its log.
+        yield* use(remote.deposit({ account: bob, amount: 1 }))
+        yield* use(remote.credit({ account: ada, to: bob }))
+        yield* until(local(Effect.provide(credits.counts, Bank.get(bob))), ({ waiting }) => waiting === 1)
+        const logs = yield* local(Bank.all(Rights.audit.values({ limit: 100 })))
+        const users = logs.map((log) =>
+          log.flatMap(({ collections, user }) => (collections.includes("credits") ? [user] : []))
+        )
+        expect(users).toEqual([[], ["shop"], [], []])
+      })
+    ))
+
   it.each([true, false])("ends a live query and a waiting call with their right (apart: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
