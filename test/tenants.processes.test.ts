@@ -22,11 +22,16 @@ import { root } from "../scripts/files.ts"
 const names = Array.from({ length: isFullScale ? 200 : 8 }, (_, index) => `t${index}`)
 const secret = "known only to this test"
 
-/** The guide's times, and those of the test. A sleep of less than a minute would by default not suspend its workflow. */
+/**
+ * The guide's times, and those of the test. A sleep of less than a minute would by default not suspend its workflow.
+ *
+ * Two cores can't keep 200 tenants open in two processes, nor open them all every few seconds. So at full size, a tenant
+ * stays open just long enough to find a dead process, and its repeating wake-up comes only at the end.
+ */
 const shortened = {
-  '"1 hour"': `"${isFullScale ? 120 : 4} seconds"`,
+  '"1 hour"': isFullScale ? '"1 hour"' : '"4 seconds"',
   '"1 day"': '"5 seconds"',
-  '"2 minutes"': `"${isFullScale ? 90 : 2} seconds"`,
+  '"2 minutes"': `"${isFullScale ? 14 : 2} seconds"`,
   "duration: delay": "duration: delay, inMemoryThreshold: 1"
 }
 
@@ -66,6 +71,7 @@ const start = Effect.fnUntraced(function* (program: string, url: string, signUps
 const Order = Schema.Struct({ item: Schema.String, isConfirmed: Schema.Boolean, isShipped: Schema.Boolean })
 const orders = DMap.make("orders", { key: Schema.String, value: Order })
 const confirmations = DJobs.make("confirmations", { value: Schema.String })
+const wakeUps = DJobs.make("wakeUps", { value: Schema.String })
 const api = {
   place: Api.fn("place", { payload: { id: Schema.String, item: Schema.String }, success: Schema.Void }),
   list: Api.query("list", { payload: {}, success: Schema.Array(Order) })
@@ -87,76 +93,83 @@ const place = (tenant: string, id: string) =>
     schedule: Schedule.spaced(100)
   })
 
-const forAll = <A, E>(each: (tenant: string, index: number) => Effect.Effect<A, E>) =>
+const forAll = <A, E, R>(each: (tenant: string, index: number) => Effect.Effect<A, E, R>) =>
   Effect.forEach(names, each, { concurrency: 4, discard: true })
 
 onPostgres("the guide's application for many tenants", ({ url }) => {
-  const inStoreOf = (tenant: string) =>
-    Effect.provide(Store.layer(PostgresBackend.layer({ url: url(), namespace: `tenant-${tenant}` })))
+  const inStore = (namespace: string) => Effect.provide(Store.layer(PostgresBackend.layer({ url: url(), namespace })))
+  const inStoreOf = (tenant: string) => inStore(`tenant-${tenant}`)
 
-  it.live("keeps tenants apart, and finishes the work of closed tenants after a kill", () =>
-    Effect.gen(function* () {
-      const program = yield* writeProgram
-      const [doomed, survivor] = yield* Effect.all([start(program, url(), names), start(program, url(), [])], {
-        concurrency: 2
-      })
-
-      // Each tenant writes in one process, and watches in the other.
-      yield* forAll(
-        Effect.fnUntraced(function* (tenant, index) {
-          const [here, there] = index % 2 === 0 ? [doomed.host, survivor.host] : [survivor.host, doomed.host]
-          const confirmed = shop.list.live({}).pipe(
-            Stream.filter((all) => all.some((order) => order.isConfirmed)),
-            Stream.take(1),
-            Stream.runCollect
-          )
-          const [seen] = yield* Effect.all(
-            [page([there], tenant)(confirmed), page([here], tenant)(place(tenant, "1"))],
-            { concurrency: 2 }
-          )
-          assert.deepStrictEqual(
-            seen.flat().map(({ item }) => item),
-            [`1 of ${tenant}`]
-          )
-
-          const other = names[(index + 1) % names.length]!
-          for (const call of [shop.list({}), shop.place({ id: "0", item: "forged" })]) {
-            const { reason } = yield* Effect.flip(page([here], tenant, other)(Effect.asVoid(call)))
-            assert.strictEqual(reason._tag, "Unauthenticated")
-          }
+  it.live(
+    "keeps tenants apart, and finishes the work of closed tenants after a kill",
+    () =>
+      Effect.gen(function* () {
+        const program = yield* writeProgram
+        const [doomed, survivor] = yield* Effect.all([start(program, url(), names), start(program, url(), [])], {
+          concurrency: 2
         })
-      )
 
-      const { status } = yield* Effect.promise(() => fetch(`http://${survivor.host}/unknown/weft`))
-      const stores = yield* Effect.promise(() => query(url(), "select name from weft.stores"))
-      assert.deepStrictEqual([status, stores.length], [404, names.length + 1])
+        // Each tenant writes in one process, and watches in the other.
+        yield* forAll(
+          Effect.fnUntraced(function* (tenant, index) {
+            const [here, there] = index % 2 === 0 ? [doomed.host, survivor.host] : [survivor.host, doomed.host]
+            const confirmed = shop.list.live({}).pipe(
+              Stream.filter((all) => all.some((order) => order.isConfirmed)),
+              Stream.take(1),
+              Stream.runCollect
+            )
+            const [seen] = yield* Effect.all(
+              [page([there], tenant)(confirmed), page([here], tenant)(place(tenant, "1"))],
+              { concurrency: 2 }
+            )
+            assert.deepStrictEqual(
+              seen.flat().map(({ item }) => item),
+              [`1 of ${tenant}`]
+            )
 
-      // The process dies while it has calls, jobs and workflows. Pages go on in the other one.
-      yield* forAll((tenant, index) =>
-        page(
-          [doomed.host, survivor.host],
-          tenant
-        )(Effect.andThen(place(tenant, "2"), index === names.length / 2 ? doomed.kill : Effect.void))
-      )
-
-      // No page connects from here on. This job has no wake-up of its own, and is due after all those.
-      const late = { item: "late", isConfirmed: false, isShipped: true }
-      yield* forAll((tenant) =>
-        inStoreOf(tenant)(
-          Tx.transact(Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "15 seconds" })))
+            const other = names[(index + 1) % names.length]!
+            for (const call of [shop.list({}), shop.place({ id: "0", item: "forged" })]) {
+              const { reason } = yield* Effect.flip(page([here], tenant, other)(Effect.asVoid(call)))
+              assert.strictEqual(reason._tag, "Unauthenticated")
+            }
+          })
         )
-      )
-      const finished = Tx.transact(
-        Effect.tap(orders.values(), (all) => Tx.check(all.every((order) => order.isConfirmed && order.isShipped)))
-      )
-      yield* forAll((tenant) =>
-        Effect.map(inStoreOf(tenant)(finished), (all) =>
-          assert.deepStrictEqual(
-            all.map(({ item }) => item),
-            [`1 of ${tenant}`, `2 of ${tenant}`, "late"]
+
+        const { status } = yield* Effect.promise(() => fetch(`http://${survivor.host}/unknown/weft`))
+        const stores = yield* Effect.promise(() => query(url(), "select name from weft.stores"))
+        assert.deepStrictEqual([status, stores.length], [404, names.length + 1])
+
+        // The process dies while it has calls, jobs and workflows. Pages go on in the other one.
+        yield* forAll((tenant, index) =>
+          page(
+            [doomed.host, survivor.host],
+            tenant
+          )(Effect.andThen(place(tenant, "2"), index === names.length / 2 ? doomed.kill : Effect.void))
+        )
+
+        // No page connects from here on. This job has no wake-up of its own, and is due after all those.
+        const late = { item: "late", isConfirmed: false, isShipped: true }
+        yield* forAll((tenant) =>
+          inStoreOf(tenant)(
+            Tx.transact(Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "15 seconds" })))
           )
         )
-      )
-    })
+        // The repeating wake-ups come early, five in a second.
+        const wakeSoon = (tenant: string, index: number) =>
+          wakeUps.repeat(tenant, "2 minutes", tenant, { start: new Date(Date.now() + 15_000 + 200 * index) })
+        if (isFullScale) yield* inStore("shared")(forAll(wakeSoon))
+        const finished = Tx.transact(
+          Effect.tap(orders.values(), (all) => Tx.check(all.every((order) => order.isConfirmed && order.isShipped)))
+        )
+        yield* forAll((tenant) =>
+          Effect.map(inStoreOf(tenant)(finished), (all) =>
+            assert.deepStrictEqual(
+              all.map(({ item }) => item),
+              [`1 of ${tenant}`, `2 of ${tenant}`, "late"]
+            )
+          )
+        )
+      }),
+    isFullScale ? 900_000 : undefined
   )
 })
