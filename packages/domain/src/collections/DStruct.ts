@@ -137,6 +137,7 @@ export const migration = <const F extends Fields, B>(
   up: (value: TypeOf<F>) => B
 ): Migration<Partial<TypeOf<F>>, B> => ({
   from: schemaOf(from.fields),
+  initial: from.initial,
   up: (stored) => up({ ...from.initial, ...stored })
 })
 

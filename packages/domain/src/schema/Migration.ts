@@ -7,6 +7,8 @@ import type { Codec } from "./Codec.ts"
 export interface Migration<in out From, out To> {
   readonly from: Schema.Constraint
   readonly up: (value: From) => To
+  /** What `up` gets for the fields that are not stored. `DStruct.migration` sets it. */
+  readonly initial?: object | undefined
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
   /**
@@ -32,6 +34,10 @@ export interface BackOptions<Later, Current> {
  * Makes a migration, for the option `migrations` of a collection. `from` is the Schema that old values were written
  * under. `up` converts them to the collection's current Schema in one step: migrations are not chained. It runs at each
  * read of an old value until `Migrations.migrate` has rewritten it, so it must always give the same result.
+ * `Migrations.check` tests that.
+ *
+ * A top-level field that keeps its name and its Schema must keep its value, or the read fails with `Undecodable`. So
+ * indexes by such fields need no new build. If the meaning of a field changes, give the field a new name.
  *
  * A migration runs for every stored Schema whose values fit `from`, even if they also fit the current one. If several
  * match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result does not fit, the read
@@ -40,11 +46,10 @@ export interface BackOptions<Later, Current> {
  *
  * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
- *   ones. To turn euros into cents, also rename the field or add one. Only `(value) => value` from the current Schema
+ *   ones. To turn euros into cents, also rename the field. Only `(value) => value` from the current Schema
  *   is ignored, because it would change nothing.
- * - `from` is wider than the current Schema, values of the current Schema are stored already, and the migration would
- *   convert older values that were read without one so far. Use `migrationBack`, or give it exactly the Schema of those
- *   values.
+ * - The collection has had the current Schema before `from`. The store could not tell this release from a rollback. Make
+ *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. For a rollback, use `migrationBack`.
  * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
  *   probably wrong, and the error lists the differences. If there are no such values, or once values of the current
  *   Schema are stored, this is only a warning in the log and in `check`.

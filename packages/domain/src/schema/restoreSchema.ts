@@ -32,7 +32,8 @@ export const restoreSchema = (shape: Shape.Shape, checks: Checks = "all"): Resto
   const built = builder.build(shape, [])
   const { references } = builder
   const representation = shape.cells === undefined ? built : withCells(built, shape.cells, references)
-  const schema = SchemaRepresentation.fromRepresentation({ representation, references }, { revivers })
+  const plain = SchemaRepresentation.fromRepresentation({ representation, references }, { revivers })
+  const schema = shape.version === undefined ? plain : plain.annotate({ storedVersion: shape.version })
   return { schema: schema as Schema.Codec<unknown, unknown>, isExact: builder.isExact }
 }
 

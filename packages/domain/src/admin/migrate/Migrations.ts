@@ -83,11 +83,11 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * queues keep. It relays the jobs that SQL has added.
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
- * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
+ * the values, it compares the indexes with all entries, as `check` does, and builds one anew that lacks any. At the end it
  * drops the indexes that were built for the old Schema.
  *
- * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses for as long as the step
- * took. If a step conflicts with another writer, the step gives way. You can interrupt it, kill it, or run it in
+ * Other processes go on meanwhile, and no write of theirs is lost. Its commits take at most half of the time.
+ * If a step conflicts with another writer, the step gives way. You can interrupt it, kill it, or run it in
  * several processes. The next call skips what is done.
  *
  * **It fences off old processes.** Once it has converted the values that it found, every write under a Schema that needs a
@@ -111,7 +111,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * - `Unavailable`: old values keep appearing. An outage is no error: it waits for the store.
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
- * - Cost: reads the collection twice, once more to build its new indexes, and once more to compare all. Writes each old value once.
+ * - Cost: reads the collection twice, once more to build its new indexes, and once more to compare those that depend on code. Writes each old value once.
  *
  * @example
  * ```ts run
@@ -290,19 +290,21 @@ const stopsStart = ({ allowsStart, severity }: Finding): boolean => severity ===
  * Compares collections and their indexes with their store, and returns every mismatch. There is no `error` if the
  * application can read, migrate and index all that is stored. It names the first 10 bad entries of each collection.
  * Warnings say what the running release will no longer be able to do.
+ * It converts each old value twice, and reports a migration that gives two results.
  * Use it in CI, against the store of production or a copy of it.
  *
  * It runs new indexes and totals over all entries, and names the first 10 that are too long, make `of` throw, or are duplicates.
  * It warns if the values of this release will fail the reads of an earlier release's index.
  *
  * It compares each index with all entries of its map, and so notices an `of` or a migration that has changed without a new
- * `version`. For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.
+ * `version`. It skips an index by `fields` that no transformation or migration can change.
+ * For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.
  *
  * It only reads, so the right to read these collections is enough.
  *
  * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
  * - Conflicts: none for others, because it only reads.
- * - Cost: reads each collection once, and a map with indexes once more.
+ * - Cost: reads each collection once, and a map once more if it compares or builds an index.
  *
  * @example
  * ```ts run

@@ -5,6 +5,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Collection, isExpiredNow } from "../../collections/base/Collection.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { SecondConversions } from "./convertTwice.ts"
 import { examineAll, pagesOf } from "./storedValues.ts"
 
 /** The search in one collection ends at so many errors. */
@@ -21,11 +22,23 @@ export const unreadableEntries = Effect.fnUntraced(function* (
     examineAll(base, tx, items).flatMap((result, i) =>
       Result.isFailure(result) && !isExpiredNow(tx, items[i]!.value) ? [result.failure] : []
     )
+  const check = (items: ReadonlyArray<Item>) => {
+    const second = new SecondConversions()
+    const first = (tx: TxView) => {
+      base.values.onConversion = second.add
+      try {
+        return errorsIn(tx, items)
+      } finally {
+        base.values.onConversion = undefined
+      }
+    }
+    return Effect.map(base.operation("check", first, opening), (errors) => [...errors, ...second.errors(base.codec!)])
+  }
   let count = 0
   return yield* pagesOf(base).pipe(
     Stream.takeUntil(({ length }) => (count += length) >= maxEntries),
     Stream.filter(({ length }) => length > 0),
-    Stream.mapEffect((items) => base.operation("check", (tx) => errorsIn(tx, items), opening)),
+    Stream.mapEffect(check),
     Stream.flattenIterable,
     // All cells of a document fail with the same error.
     Stream.changesWith((a, b) => a === b),

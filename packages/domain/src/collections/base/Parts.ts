@@ -128,7 +128,7 @@ export class Parts {
     const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
     const join = this.joiners.get(migration) ?? this.division.joinerOf(migration.from)
     this.joiners.set(migration, join)
-    const whole = base.values.remember(id, () => base.values.runMigration(migration, join(cells), base.items))
+    const whole = base.values.remember(id, () => base.values.runMigration(migration, () => join(cells), base.items))
     const isNewer = readings.some((found) => found?.how === "migrate" && found.isNewer)
     const stored = { id, key: base.items, number: Math.max(...numbers) }
     const loss = isNewer ? base.values.lossByMigration(migration, () => join(cells), stored) : undefined

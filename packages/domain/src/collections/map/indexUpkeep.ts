@@ -49,7 +49,7 @@ export class IndexUpkeep {
 
   private listIn(tx: TxView): ReadonlyArray<StoredIndex> {
     const { declared, records } = this.indexes
-    const used = declared.map(({ definition }) => records.find(tx, definition)?.id)
+    const used = declared.map((each) => records.find(tx, each)?.id)
     return records.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
       id,
       name,
@@ -212,10 +212,13 @@ export class IndexUpkeep {
         const used = yield* indexes.operation((tx) =>
           open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
         )
-        const found = yield* findDifferences(indexes, used, verification)
+        const doubted = yield* indexes.operation((tx) =>
+          used.filter(({ id, mismatch }, i) => mismatch !== undefined || indexes.records.needsVerification(tx, id, open[i]!))
+        )
+        const found = yield* findDifferences(indexes, doubted, verification)
         const again: Array<Declared<any, any>> = []
         for (const [i, index] of used.entries()) {
-          const [declared, missing] = [open[i]!, found.get(index)]
+          const [declared, missing] = [open[i]!, doubted.includes(index) ? found.get(index) : []]
           if (index.mismatch === undefined && missing?.[0] === undefined) {
             if (missing !== undefined) yield* this.tidy(index, declared, verification)
             continue

@@ -7,7 +7,7 @@
  * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts`
  * checks them against the codec.
  */
-import { cellPath, equal, type Field, isClassShape, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
+import { cellPath, equal, type Field, isClassShape, oneOf, type Shape, type ShapeOf, versionOf, withVersion } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
@@ -18,6 +18,11 @@ import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
  */
 export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyArray<string> => {
   if (equal(old, next)) return []
+  if (old.version !== undefined || next.version !== undefined) {
+    const found = differences(withVersion(old, 1), withVersion(next, 1), path)
+    const lower = `${path}: its storedVersion was ${versionOf(old)}, and is ${versionOf(next)}. Keep that annotation`
+    return versionOf(next) < versionOf(old) ? [...found, lower] : found
+  }
   const comparison = new Comparison(old, next)
   comparison.compareRoots(old, next, path)
   if (old.cells === undefined) return [...comparison.found]

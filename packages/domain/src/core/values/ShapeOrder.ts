@@ -6,7 +6,7 @@
  * migration draws a *line* between the shapes before it and those after it. No value is read across that line
  * unconverted, in either direction. The store remembers the line after the migration has left the code.
  */
-import { isClassShape, type Shape } from "./Shape.ts"
+import { isClassShape, type Shape, versionOf, withVersion } from "./Shape.ts"
 import { differences } from "./ShapeDifference.ts"
 
 /** A shape and the number of its schema. `Infinity` if the store has none for it. */
@@ -114,9 +114,13 @@ export const bestFirst = <M extends { readonly shape: Shape }>(matching: Readonl
 
 /**
  * Returns `stored` without the optional fields that `own` lacks, at any depth. The codec of `own` skips exactly these
- * fields when it reads a value of `stored`.
+ * fields when it reads a value of `stored`. A higher version counts as such a field.
  */
 export const withoutNewFields = (stored: Shape, own: Shape): Shape => {
+  if (stored.version !== undefined || own.version !== undefined) {
+    const known = withoutNewFields(withVersion(stored, 1), withVersion(own, 1))
+    return withVersion(known, Math.min(versionOf(stored), versionOf(own)))
+  }
   if (stored.t === "union") {
     const members = own.t === "union" ? own.of : [own]
     const of = stored.of.map((member) => {
