@@ -161,7 +161,7 @@ onPostgres("the inbox", (on) => {
 
   test("a row of an earlier Schema gets its migration", function* (t) {
     const Euros = Schema.Struct({ sum: Schema.Int })
-    const Cents = Schema.Struct({ sum: Schema.Int, unit: Schema.optionalKey(Schema.Literal("cent")) })
+    const Cents = Schema.Struct({ sum: Schema.Number, unit: Schema.optionalKey(Schema.Literal("cent")) })
     const migrations = [
       DJobs.migration(Euros, ({ sum }) => ({ sum: sum * 100, unit: "cent" as const })),
       DJobs.migration(Schema.Int, (sum) => ({ sum }))

@@ -227,7 +227,7 @@ for (const [name, layer] of [
 it.live("a slow reader of changes does not take a value from before a restore for one of the backup's schema", () =>
   Effect.gen(function* () {
     const Euros = Schema.Struct({ price: Schema.Int })
-    const value = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
+    const value = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
     const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price }))]
     const cents = () => DMap.make("prices", { key: Schema.Int, value, migrations })
     const euros = DMap.make("prices", { key: Schema.Int, value: Euros })

@@ -272,7 +272,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   simulate(
     "a reader records its migration, also if the first old value is written after its start",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
-      const value = Schema.Struct({ n: Schema.Int, unit: Schema.optionalKey(key) })
+      const value = Schema.Struct({ n: Schema.Number, unit: Schema.optionalKey(key) })
       const toCents = Migrations.migration(Old, ({ n }) => ({ n: n * 100, unit: "cent" }))
       const reader = DMap.make("name", { key, value, migrations: [toCents] })
       yield* inNew(reader.get("a"))

@@ -8,6 +8,8 @@ type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
 
 const [int, text] = [Schema.Int, Schema.String]
 const note = Schema.optionalKey(text)
+/** What the error advises for a Schema that the collection has had before. */
+const anew = { id: int.annotate({ storedVersion: 2 }) }
 const struct = (fields: Fields) => Schema.Struct({ id: int, ...fields }) as Schema.Codec<any, any>
 const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
 
@@ -40,8 +42,8 @@ const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
     [{ note }, {}],
     [{}, {}]
   ],
-  "remove the optional field of the last release": [[{ note }, {}], [{}, {}], {}],
-  "remove the optional field of the last of three releases": [[{ note, tag: note }, {}], [{ note }, {}], {}, { note }],
+  "remove the optional field of the last release": [[{ note }, {}], [anew, {}], {}],
+  "remove the optional field of the last of three releases": [[{ note, tag: note }, {}], [{ ...anew, note }, {}], {}, { note }],
   "require an optional field": [[{ note }, {}], [{ note: text }, { note: "" }], {}],
   "rename a field": [
     [{ n: int }, { n: 1 }],
@@ -59,7 +61,7 @@ const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
   "change a meaning": [
     [{ n: int }, { n: 1 }],
     [
-      { n: int, unit: note },
+      { n: Schema.Number, unit: note },
       { n: 100, unit: "cent" }
     ]
   ],
@@ -137,7 +139,7 @@ it.effect("the check refuses a migration that the values of an equal, earlier Sc
     yield* fails(
       Effect.provide(Effect.void, Migrations.layerCheck([inCents("n")])),
       "SchemaMismatch",
-      /rename the field/
+      /has had before/
     )
     assert.deepEqual(
       (yield* inCents("cents").values()).map(({ cents }) => cents),

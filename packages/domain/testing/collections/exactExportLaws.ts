@@ -144,7 +144,7 @@ export const checkGeneratedExports = Effect.fnUntraced(function* (count: number)
 })
 
 const Old = Schema.Struct({ price: Schema.Int, phone: Schema.String })
-const New = Schema.Struct({ price: Schema.Int, phones: Schema.optionalKey(Schema.Array(Schema.String)) })
+const New = Schema.Struct({ price: Schema.Number, phones: Schema.optionalKey(Schema.Array(Schema.String)) })
 const up = ({ phone, price }: typeof Old.Type) => ({ price: 100 * price, phones: [phone] })
 const migrations = [Migrations.migration(Old, up)]
 

@@ -63,7 +63,7 @@ export const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, St
 
 /** A migration turns euros into cents. `Next` is the Schema after it. */
 const pricesOf = <S extends Schema.Codec<{ readonly price: number }, unknown>>(name: string, Next: S) => {
-  const Euros = Schema.Struct({ price: Schema.Number })
+  const Euros = Schema.Struct({ price: Schema.Number.check(Schema.isLessThan(1e9)) })
   const price = { key: Schema.Number, of: (item: typeof Euros.Type) => [item.price], unique: true }
   const options = { key: Schema.String, indexes: { price } }
   const value: Schema.Codec<{ readonly price: number; readonly currency?: string }, unknown> = Next

@@ -116,8 +116,9 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
       const { next, old } = releasesOf("release-canary")
       const model = new Map<number, User & { readonly plan?: string }>(users(4))
       yield* old.setMany(model)
-      assert.deepEqual(new Set(yield* problemsOf(next)), new Set(["unbuilt"]))
+      assert.deepEqual(yield* problemsOf(next), [])
       yield* start(next)
+      assert.equal((yield* DMap.storedIndexes(next)).length, 3)
       const holderOf = (email: string) => [...model].find(([, user]) => user.email === email)
       for (let step = 0; step < (isFullScale ? 3_000 : 120); step++) {
         const replay = `step ${step}. Replay: WEFT_SEED=${random.seed}`
@@ -142,97 +143,55 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
         }
       }
       assert.deepEqual(yield* problemsOf(releasesOf("release-canary").old), [])
-      yield* old.removeMany(model.keys())
-      assert.deepEqual(yield* cellsOf("release-canary", null, "hint"), [])
     })
   },
   {
-    name: "index release: if a migration changes one key, check warns, the old reads fail, and both cures work",
+    name: "index release: a migration that changes a kept field is refused, and a corrected one needs no build",
     run: Effect.gen(function* () {
       const change = (user: User) => (user.email === "519" ? { ...user, email: "other" } : user)
-      const { next, old, withWayBack } = releasesOf("release-changed-key", change)
+      const { next: wrong, old } = releasesOf("release-changed-key", change)
       yield* old.setMany(users(count))
-      const warnings = Effect.map(Migrations.check([next]), (all) =>
-        all.flatMap(({ message }) => /^An earlier release has the \w+ "(\w+)"/.exec(message)?.[1] ?? [])
-      )
-      assert.deepEqual(yield* warnings, ["email"])
-      yield* next.set(-1, { email: "new", team: 7, plan: "paid" })
-      assert.deepEqual(yield* warnings, ["email"])
-      assert.deepEqual(yield* next.by.email.keys({ equals: "other" }), [519])
-      assert.deepEqual(yield* old.by.team.keys({ equals: 7 }), [-1])
-      assert.match((yield* Effect.flip(old.by.email.get("1"))).message, /entry -1\b.*migrationBack.*removeUnreadable/s)
-      assert.match(yield* errorsOf(old), /lacks entry -1\b/)
-      yield* Migrations.removeUnreadable(old)
-      assert.deepEqual(yield* old.by.email.keys({ equals: "519" }), [519])
-      yield* next.set(-1, { email: "new", team: 7, plan: "paid" })
-      assert.deepEqual(yield* withWayBack.by.email.keys({ equals: "new" }), [-1])
+      assert.match(yield* errorsOf(wrong), /key 519\b.*changes the field "email".*new name/)
+      assert.equal(yield* reasonOf(wrong.by.email.get("519")), "Undecodable")
+      yield* start(old)
+      const before = yield* DMap.storedIndexes(old)
+      const { next } = releasesOf(old.name)
+      yield* Migrations.migrate(next)
+      assert.deepEqual(yield* DMap.storedIndexes(next), before)
+      assert.deepEqual(yield* next.by.email.keys({ equals: "519" }), [519])
     })
   },
   {
-    name: "index release: the old release never uses the keys of an earlier value, or keys that changed after the build",
+    name: "index release: the old release never uses the keys of an earlier value",
     run: Effect.gen(function* () {
-      const lowerCase = (user: User) => ({ ...user, email: user.email.toLowerCase() })
-      const { next, old, unindexed } = releasesOf("release-unknown-keys", lowerCase)
+      const { next, old, unindexed } = releasesOf("release-unknown-keys")
       yield* old.setMany(users(2))
       yield* next.set(1, { email: "a", team: 0, plan: "paid" })
       yield* unindexed.set(1, { email: "b", team: 0, plan: "paid" })
-      assert.equal(yield* reasonOf(old.by.email.get("b")), "Undecodable")
-      yield* old.set(1, { email: "Ada", team: 0 })
-      yield* next.update(1, (user) => user)
-      assert.equal(yield* reasonOf(old.by.email.get("Ada")), "Undecodable")
+      assert.deepEqual(yield* old.by.email.keys({ equals: "a" }), [])
+      assert.deepEqual(yield* old.by.email.keys({ equals: "b" }), [1])
     })
   },
   {
-    name: "index release: the second of three releases gets no changed keys for the values of the first",
+    name: "index release: check warns of each old index that needs a changed field, and only its reads fail",
     run: Effect.gen(function* () {
-      // The third release either moves all users, or undoes the move of the second.
-      for (const [second, third] of [
-        [0, 10],
-        [10, 0]
-      ] as const) {
-        const move = (user: User, by: number) => ({ ...user, team: user.team + by })
-        const { next, old } = releasesOf(`release-third-${third}`, (user) => move(user, second))
-        const last = DMap.indexed(old.name, {
-          ...declared,
-          value: Schema.Struct({ ...Before.fields, level: key }),
-          migrations: [
-            Migrations.migration(Before, (user) => ({ ...move(user, third), level: 0 })),
-            Migrations.migration(After, ({ plan: _, ...user }) => ({ ...move(user, third - second), level: 0 }))
-          ]
-        })
-        yield* Effect.all([old.setMany(users(2)), start(next)])
-        yield* Effect.all([next.set(9, { email: "a", team: 0, plan: "paid" }), next.remove(9)])
-        yield* last.update(1, (user) => ({ ...user, level: 1 }))
-        assert.equal(yield* reasonOf(next.totals.members.get(1 + second)), "Undecodable")
-        assert.deepEqual(yield* next.by.email.keys({ equals: "1" }), [1])
-      }
-    })
-  },
-  {
-    name: "index release: the old release gets the keys of a rewritten `of` only if they are its own",
-    run: Effect.gen(function* () {
-      const by = (of: (user: User) => Array<string>) => ({ key, indexes: { email: { key: text, of } } })
-      const migrations = [Migrations.migration(Before, (user) => ({ ...user, plan: "free" }))]
-      for (const email of ["Ada", "ada"]) {
-        const old = DMap.indexed(`release-of-${email}`, { ...by((user) => [user.email]), value: Before })
-        const next = DMap.indexed(old.name, { ...by((user) => [user.email.toLowerCase()]), value: After, migrations })
-        yield* old.set(1, { email, team: 0 })
-        const warns = (yield* Migrations.check([next])).some(({ message }) => message.startsWith("An earlier release"))
-        yield* next.update(1, (user) => ({ ...user, plan: "paid" }))
-        const lookup = yield* reasonOf(old.by.email.keys({ equals: email }))
-        assert.deepEqual([warns, lookup], email === "Ada" ? [true, "Undecodable"] : [false, "none"])
-      }
-    })
-  },
-  {
-    name: "index release: after a rollback, the advice lets a corrected migration run beside the old release",
-    run: Effect.gen(function* () {
-      const { next: wrong, old } = releasesOf("release-corrected", (user) => ({ ...user, team: 9 }))
-      const { next } = releasesOf(old.name)
-      yield* Effect.all([old.setMany(users(2)), start(wrong)])
-      assert.match(yield* errorsOf(next), /rolled back.*dropUnusedIndexes/)
-      yield* Effect.all([DMap.dropUnusedIndexes(old), start(next), next.set(2, { email: "a", team: 1, plan: "paid" })])
-      assert.deepEqual(yield* old.by.team.keys({ equals: 1 }), [1, 2])
+      const Renamed = Schema.Struct({ email: text, group: key })
+      const lenient = (user: any) => Option.toArray(Option.liftThrowable(() => user.team ?? user.group)())
+      const indexes = { lower: { key: text, of: (user: any) => [user.email.toLowerCase()] }, lenient: { key, of: lenient } }
+      const old = DMap.indexed("release-of", { key, value: Before, indexes: { ...indexes, team: { fields: ["team"] } } })
+      const migrations = [Migrations.migration(Before, ({ email, team }) => ({ email, group: team }))]
+      const next = DMap.indexed(old.name, { key, value: Renamed, indexes, migrations })
+      yield* old.setMany(users(2))
+      const warned = (yield* Migrations.check([next])).flatMap(
+        ({ message }) => /^An earlier release has the \w+ "(\w+)"/.exec(message)?.[1] ?? []
+      )
+      assert.deepEqual(warned, ["lenient", "team"])
+      yield* next.set(7, { email: "Ada", group: 1 })
+      assert.deepEqual(yield* old.by.lower.keys({ equals: "ada" }), [7])
+      assert.equal(yield* reasonOf(old.by.lenient.keys()), "Undecodable")
+      assert.match((yield* Effect.flip(old.by.team.keys())).message, /entry 7\b.*migrationBack.*removeUnreadable/s)
+      yield* Migrations.removeUnreadable(old)
+      assert.deepEqual(yield* old.by.team.keys(), [0, 1])
     })
   },
   {
@@ -251,25 +210,20 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const { next, old } = releasesOf("release-throws", (user) => ({ ...user, email: `${BigInt(user.email)}` }))
       yield* Effect.all([old.setMany(users(2)), start(next), old.set(2, { email: "a", team: 0 })])
-      assert.match((yield* Effect.flip(next.by.email.get("1"))).message, /entry 2\b.*overwrite or remove/)
+      assert.match((yield* Effect.flip(next.by.email.get("a"))).message, /key 2\b.*overwrite or remove/)
       yield* next.set(2, { email: "a", team: 0, plan: "free" })
       assert.equal(yield* next.by.email.count(), 3)
     })
   },
   {
-    name: "index release: a migration back gives its own keys, whether the old release has indexed the value before or not",
+    name: "index release: a migration back must keep the kept fields, too",
     run: Effect.gen(function* () {
-      for (const isIndexedBefore of [true, false]) {
-        const toKnownTeam = (user: User) => ({ ...user, team: user.team % 3 })
-        const { next, old, withWayBack } = releasesOf(`release-back-${isIndexedBefore}`, undefined, toKnownTeam)
-        yield* old.setMany(users(2))
-        yield* next.set(2, { email: "a", team: 4, plan: "paid" })
-        if (isIndexedBefore) yield* Effect.all([old.by.team.count(), old.totals.members.get(1)])
-        yield* start(withWayBack)
-        assert.equal(yield* old.by.team.count(), 3)
-        assert.deepEqual(yield* withWayBack.by.team.keys({ equals: 1 }), [1, 2])
-        assert.equal((yield* withWayBack.totals.members.get(1)).count, 2)
-      }
+      const toKnownTeam = (user: User) => ({ ...user, team: user.team % 3 })
+      const { next, old, withWayBack } = releasesOf("release-back", undefined, toKnownTeam)
+      yield* old.setMany(users(2))
+      yield* next.set(2, { email: "a", team: 4, plan: "paid" })
+      assert.match(yield* errorsOf(withWayBack), /key 2\b.*changes the field "team"/)
+      assert.deepEqual(yield* withWayBack.by.team.keys({ equals: 1 }), [1])
     })
   }
 ]

@@ -39,7 +39,8 @@ const backLaws: ReadonlyArray<Law> = [
       const plain = DMap.make(next.name, { key, value: Old, migrations: [Migrations.migration(New, down)] })
       yield* silent!.set("paid", ada)
       yield* next.setMany(Object.entries({ paid, free: up(ada) }))
-      for (const old of [silent!, testing!, plain]) {
+      yield* fails(plain.get("paid"), "SchemaMismatch", /migrationBack/)
+      for (const old of [silent!, testing!]) {
         const { version } = Option.getOrThrow(yield* old.getVersioned("paid"))
         for (const update of [
           old.modify("paid", () => eve),

@@ -18,8 +18,8 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
 
 const key = Schema.String
-const Euros = Schema.Struct({ price: Schema.Int })
-/** Every old value fits, but means something else. */
+const Euros = Schema.Struct({ price: Schema.Int.check(Schema.isLessThan(1e9)) })
+/** Every old value fits, but means something else. The price loses its check, so a migration may change it. */
 const Cents = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
 const toCents = Migrations.migration(Euros, ({ price }) => ({ price: price * 100, currency: "EUR" }))
 const cents = (euros: number) => ({ price: euros * 100, currency: "EUR" })
@@ -110,7 +110,7 @@ const choiceLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const name = "law-narrowed"
       // Every value of `Euros` fits this Schema, although it came later.
-      const Wide = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
+      const Wide = Schema.Struct({ price: Schema.Number, note: Schema.optionalKey(Schema.String) })
       const migrations = [Migrations.migration(Wide, ({ price }) => ({ price: price * 100 }))]
       const second = DMap.make(name, { key, value: Euros, migrations })
       const third = DMap.make(name, { key, value: Cents, migrations })
@@ -185,8 +185,8 @@ const choiceLaws: ReadonlyArray<Law> = [
   {
     name: "a migration back that is deployed first is never refused, and converts no earlier value",
     run: Effect.gen(function* () {
-      const Noted = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
-      const Wider = Schema.Struct({ ...Noted.fields, currency: Schema.optionalKey(Schema.String) })
+      const Noted = Schema.Struct({ ...Euros.fields, note: Schema.optionalKey(Schema.String) })
+      const Wider = Schema.Struct({ ...Noted.fields, ...Cents.fields })
       const Other = Schema.Struct({ price: Schema.Int, currency: Schema.String })
       const toEuros = ({ price }: typeof Euros.Type) => ({ price: price / 100 })
       const up = [Migrations.migration(Noted, ({ price }) => cents(price))]
@@ -197,10 +197,6 @@ const choiceLaws: ReadonlyArray<Law> = [
           const running = () => DMap.make(name, { key, value: Noted })
           yield* maps(name).first.set("a", { price: 1 })
           if (hasWritten) yield* running().set("b", { price: 2 })
-          if (hasWritten && Later === Wider) {
-            const unmarked = DMap.make(name, { key, value: Noted, migrations: [Migrations.migration(Later, toEuros)] })
-            yield* fails(unmarked.get("a"), "SchemaMismatch", /migrationBack/)
-          }
           const back = Migrations.migrationBack(Later, toEuros, { up: ({ price }) => cents(price) })
           const step1 = DMap.make(name, { key, value: Noted, migrations: [back] })
           const step2 = DMap.make(name, { key, value: Later, migrations: up })
@@ -224,7 +220,7 @@ const choiceLaws: ReadonlyArray<Law> = [
       const { first, second } = maps("law-back")
       yield* first.setMany(numbered(3))
       yield* gives(rewritten(second), 3)
-      const migrations = [Migrations.migration(Cents, ({ price }) => ({ price: price / 100 }))]
+      const migrations = [Migrations.migrationBack(Cents, ({ price }) => ({ price: price / 100 }), { allowLoss: true })]
       yield* gives(rewritten(DMap.make("law-back", { key, value: Euros, migrations })), 3)
       yield* gives(maps("law-back").first.entries(), numbered(3))
       yield* gives(maps("law-back").second.values(), [0, 1, 2].map(cents))
@@ -257,15 +253,16 @@ const deletionLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const { first, second } = maps("law-full-circle")
       const migrations = [Migrations.migration(Cents, ({ price }) => ({ price }))]
-      const later = () => DMap.make(first.name, { key, value: Euros, migrations })
+      const later = () => DMap.make(first.name, { key, value: Euros.annotate({ storedVersion: 2 }), migrations })
       yield* first.set("tea", { price: 2 })
       yield* second.set("cake", cents(3))
-      assert.match((yield* Migrations.check([later()]))[0]!.message, /still need an earlier migration/)
+      yield* fails(DMap.make(first.name, { key, value: Euros, migrations }).size, "SchemaMismatch", /storedVersion: 2/)
+      assert.match((yield* Migrations.check([later()]))[0]!.message, /an earlier migration must run first/)
       yield* fails(later().values(), "SchemaMismatch")
       yield* Migrations.migrate(second)
       yield* later().set("milk", { price: 100 })
       yield* gives(later().values(), [{ price: 300 }, { price: 100 }, { price: 200 }])
-      // The first release has the same Schema, and still counts in euros.
+      // The first release has the same fields, and still counts in euros.
       yield* fails(first.set("milk", { price: 1 }), "SchemaMismatch")
     })
   }

@@ -126,10 +126,10 @@ const typoLaws: ReadonlyArray<Law> = [
   {
     name: "migrate gives no value of a mistaken release a Schema on the other side of a migration",
     run: Effect.gen(function* () {
-      const loud = [Migrations.migration(Task, (task) => ({ title: task.title.toUpperCase() }))]
+      const line = [Migrations.migration(Task, (task) => ({ ...task }))]
       for (const [i, [ofTypo, ofNext]] of [
-        [loud, []],
-        [[], loud]
+        [line, []],
+        [[], line]
       ].entries()) {
         const name = `law-typo-line-${i}`
         yield* tasks(name).set("a", { title: "a" })

@@ -31,6 +31,8 @@ export interface Version extends Built {
   readonly number: number
   /** How many edges up to it are `migrated`. */
   readonly era: number
+  /** Like `era`, but a restart keeps it (`withNewFields`). */
+  readonly depth: number
   readonly edge: Edge | undefined
   readonly previous: Version | undefined
   readonly plan: Plan
@@ -126,18 +128,33 @@ const withoutEmptyObjects = (plan: Plan, value: unknown): { readonly value: unkn
   return { value: Object.fromEntries(entries), hasLeaf: parts.some(({ hasLeaf }) => hasLeaf) }
 }
 
+/**
+ * A migration may change only the fields whose Schema changes, and `convert` changes all. So each migration puts each
+ * field into one more union of one member. A document keeps its branches.
+ */
+const withNewFields = (plan: Plan, root: Root, depth: number): Plan => {
+  const wrap = (part: Plan, times = depth): Plan => {
+    if (root === "document" && isBranch(part))
+      return part.t === "container" ? { ...part, of: wrap(part.of) } : withNewFields(part, root, depth)
+    return times === 0 ? part : { t: "union", of: [wrap(part, times - 1)] }
+  }
+  return plan.t === "struct" ? { ...plan, fields: plan.fields.map((field) => ({ ...field, plan: wrap(field.plan) })) } : plan
+}
+
 const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Version, edge?: Edge): Version => {
   const number = previous === undefined ? 0 : previous.number + 1
   const fields: Array<string> = []
   const plan = withUniqueNames(drawn, number, fields)
-  const { drawValue: draw, schema } = build(plan)
+  const depth = (previous?.depth ?? 0) + Number(edge === "migrated")
+  const whole = withNewFields(plan, root, depth)
+  const { drawValue: draw, schema } = build(whole)
   const drawValue = root === "document" ? (random: Prng) => withoutEmptyObjects(plan, draw(random)).value : draw
   const era = (previous?.era ?? 0) + Number(edge === "migrated")
   // The store knows the fields of a record as optional ones.
   const optional = (struct: StructPlan) =>
     struct.fields.map((field) => ({ ...field, presence: "optionalKey" }) as const)
-  const stored = root === "record" ? build({ t: "struct", fields: optional(plan as StructPlan) }).schema : schema
-  return { schema, drawValue, number, era, edge, previous, plan, shape: Shape.of(stored), hasRanks, fields }
+  const stored = root === "record" ? build({ t: "struct", fields: optional(whole as StructPlan) }).schema : schema
+  return { schema, drawValue, number, era, depth, edge, previous, plan, shape: Shape.of(stored), hasRanks, fields }
 }
 
 /** A document stores the only member of an optional union as a branch, so a second member would need a migration. */

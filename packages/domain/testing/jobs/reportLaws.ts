@@ -114,7 +114,7 @@ export const reportLaws: ReadonlyArray<Law> = [
       const Noted = Schema.Struct({ ...Cents.fields, note: Schema.optionalKey(Schema.String) })
       const [older, newer] = [make("law-noted", { result: Cents }), make("law-noted", { result: Noted })]
       const resultMigrations = [Migrations.migration(Noted, ({ cents }) => ({ cents: cents * 100, isExact: true }))]
-      const Exact = Schema.Struct({ ...Noted.fields, isExact: Schema.optionalKey(Schema.Boolean) })
+      const Exact = Schema.Struct({ ...Noted.fields, cents: Schema.Finite, isExact: Schema.optionalKey(Schema.Boolean) })
       const converting = make("law-noted", { result: Exact, resultMigrations })
       const run = (jobs: Jobs, result: object) =>
         Effect.tap(

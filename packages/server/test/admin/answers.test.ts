@@ -219,7 +219,7 @@ describe("an entry", () => {
 
       // The old value fits the new Schema, but means something else.
       const Euros = Schema.Struct({ price: Schema.Int })
-      const Cents = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
+      const Cents = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
       yield* DMap.make("prices", { key: Schema.Int, value: Euros }).set(1, { price: 5 })
       const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))]
       const prices = DMap.make("prices", { key: Schema.Int, value: Cents, migrations })

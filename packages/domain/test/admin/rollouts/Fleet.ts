@@ -30,6 +30,8 @@ export const layerCheck = ({ run, users }: Process) => run(Effect.scoped(Layer.b
 export class Fleet {
   readonly random: Prng
   readonly log: Array<string> = []
+  /** The eras of the releases that have served. */
+  readonly eras = new Set([0])
   serving: ReadonlyArray<Process> = []
   /** Says which requests may fail at present. */
   excuses: ((process: Process, error: string) => boolean) | undefined

@@ -7,6 +7,8 @@ export type User = Readonly<Record<string, any>>
 export interface Release {
   /** Each era has the points of a user once more, under a name and with an offset of its own. */
   readonly era: number
+  /** The `storedVersion` of its Schema. */
+  readonly version?: number | undefined
   readonly optional: ReadonlyArray<string>
   /** Besides the unique index `email` and the total `teams`: `amount`, names of optional fields, and `site1`, `site2`... */
   readonly indexes: ReadonlyArray<string>
@@ -28,7 +30,7 @@ export const userOf = ({ era }: Release, id: number, points: number): User => ({
   [`amount${era}`]: points + era
 })
 
-const schemaOf = ({ era, optional }: Release): Schema.Codec<any> =>
+const schemaOf = ({ era, optional, version }: Release): Schema.Codec<any> =>
   Schema.Struct({
     email: Schema.String,
     site: Schema.String,
@@ -36,7 +38,7 @@ const schemaOf = ({ era, optional }: Release): Schema.Codec<any> =>
     points: Schema.Int,
     [`amount${era}`]: Schema.Int,
     ...Object.fromEntries(optional.map((name) => [name, Schema.optionalKey(Schema.String)]))
-  })
+  }).annotate({ storedVersion: version })
 
 const converter =
   (from: Release, to: Release) =>

@@ -12,7 +12,8 @@ export const situations = new Situations([
   "migrate is killed before its end",
   "a canary stops reads of an index whose keys it changes",
   "a migration throws for one entry",
-  "the migration is deleted too early"
+  "the migration is deleted too early",
+  "a Schema returns to an earlier shape"
 ])
 
 const check = (fleet: Fleet, release: Release, wanted = "error") =>
@@ -40,6 +41,17 @@ const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release) {
   yield* fleet.serve([...fleet.serving, ...processes])
   yield* fleet.expectService
   yield* fleet.serve(processes)
+  fleet.eras.add(release.era)
+})
+
+/** Returns `next`, or what the check advises if the map has had that Schema before. */
+const madeNew = Effect.fnUntraced(function* (fleet: Fleet, next: Release) {
+  const refused = { ...next, from: fleet.release }
+  const version = /storedVersion: (\d+)/.exec(yield* check(fleet, refused))?.[1]
+  if (version === undefined) return next
+  situations.note("a Schema returns to an earlier shape")
+  yield* expectError(fleet, refused, "has had before")
+  return { ...next, version: Number(version) }
 })
 
 /** Reads each value, each index, and each unique key of one user. */
@@ -151,7 +163,7 @@ const readerWithEarlierSchema = Effect.fnUntraced(function* (fleet: Fleet) {
   const running = withField(earlier, `tag${fleet.serial()}`)
   yield* deploy(fleet, running)
   yield* write(fleet, running, fleet.serial())
-  yield* fleet.script({ ...earlier, from: running }, (process) =>
+  yield* fleet.script({ ...(yield* madeNew(fleet, earlier)), from: running }, (process) =>
     Effect.andThen(layerCheck(process), process.users.get(0))
   )
   yield* deploy(fleet, running)
@@ -190,11 +202,11 @@ const killedMigrate = Effect.fnUntraced(function* (fleet: Fleet, release: Releas
 })
 
 /** The guide's four steps, up to `last`. With `goesBack`, the guide's way back follows. */
-const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean) =>
+const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean, next?: Release) =>
   Effect.fnUntraced(function* (fleet: Fleet) {
     const { random, release: before } = fleet
     const id = fleet.serial()
-    const step4 = { ...before, era: id }
+    const step4 = next ?? { ...before, era: id }
     const [step1, step2] = [
       { ...before, backFrom: step4 },
       { ...step4, from: before }
@@ -223,6 +235,13 @@ const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean) =>
     yield* deploy(fleet, before)
   })
 
+/** Takes back any earlier migration by a migration forwards, also one that was rolled back. */
+const takeBack = Effect.fnUntraced(function* (fleet: Fleet) {
+  if (fleet.eras.size === 1) yield* rollingDeploy(4, false)(fleet)
+  const era = fleet.random.pick([...fleet.eras].filter((each) => each !== fleet.release.era))
+  yield* rollingDeploy(4, fleet.random.chance(0.3), yield* madeNew(fleet, { ...fleet.release, era }))(fleet)
+})
+
 /** These need a map whose build takes several runs, and longer than a request may. */
 export const longBuilds = {
   "a new index without layerCheck": withoutLayerCheck,
@@ -241,6 +260,7 @@ export const changes: Readonly<Record<string, (fleet: Fleet) => Step<unknown>>> 
   "a typo that a value has": typo(true),
   "a reader with an earlier Schema": readerWithEarlierSchema,
   "a canary without a migration back": canaryWithoutWayBack,
+  "a change that is taken back": takeBack,
   "a rollback of step 1": rollingDeploy(1, true),
   "a rollback of step 2": rollingDeploy(2, true),
   "a rollback of step 3": rollingDeploy(3, true),

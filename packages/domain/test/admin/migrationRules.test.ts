@@ -1,0 +1,126 @@
+/** The rules for migrations: no return to an earlier Schema, kept fields, and one result for each value. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Logger, Option, Schema } from "effect"
+import { Catalog, DDoc, DJobs, DMap, DStruct, Migrations, Store } from "../../src/index.ts"
+import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+
+type Any = Schema.Codec<any, any>
+
+const [key, text] = [Schema.Int, Schema.String]
+const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
+
+const mapOf = (value: Any, ...migrations: Array<Migrations.Migration<any, any>>) =>
+  DMap.make("map", { key, value, migrations })
+
+const errorsOf = <C extends { readonly name: string }>(collection: C) =>
+  Effect.map(Migrations.check([collection]), (all) =>
+    all.flatMap(({ message, severity }) => (severity === "error" ? [message] : [])).join("\n")
+  )
+
+class User extends Schema.Class<User>("User")({ name: text }) {}
+
+const returns: Record<string, readonly [Any, unknown, Any, unknown]> = {
+  "an optional field": [Schema.Struct({ a: Schema.optionalKey(text) }), { a: "" }, Schema.Struct({ a: text }), { a: "" }],
+  "a number with a check": [key, 1, text, "1"],
+  "a union": [Schema.NullOr(text), null, text, ""],
+  "a class": [User, new User({ name: "a" }), text, "a"]
+}
+
+for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
+  it.effect(`a return to ${name} is refused each time, and works by the advice`, () =>
+    Effect.gen(function* () {
+      const [toFirst, toSecond] = [() => first, () => second]
+      yield* mapOf(First).set(0, first)
+      let Current = First
+      for (const storedVersion of [2, 3]) {
+        const Between = Second.annotate({ storedVersion: storedVersion - 1 })
+        yield* Migrations.migrate(mapOf(Between, Migrations.migration(Current, toSecond)))
+        const forwards = Migrations.migration(Between, toFirst)
+        assert.include(yield* errorsOf(mapOf(Current, forwards)), `.annotate({ storedVersion: ${storedVersion} })`)
+        yield* fails(mapOf(Current, forwards).get(0), "SchemaMismatch", /has had before/)
+        Current = First.annotate({ storedVersion })
+        const step1 = mapOf(Between, Migrations.migrationBack(Current, toSecond, { up: toFirst }))
+        const step2 = mapOf(Current, forwards)
+        yield* gives(errorsOf(step2), "")
+        yield* gives(step2.update(0, (value) => value), first)
+        yield* gives(step1.update(0, (value) => value), second)
+        yield* Migrations.migrate(step2)
+        yield* gives(mapOf(Current).values(), [first])
+        assert.isDefined(Option.getOrThrow(yield* Catalog.get("map")).value)
+      }
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("a record is made new by one of its fields, and its unset fields count as kept", () =>
+  Effect.gen(function* () {
+    const first = { fields: { a: key, size: key }, initial: { a: 0, size: 7 } }
+    const second = { fields: { b: key, size: key }, initial: { b: 0, size: 7 } }
+    yield* DStruct.make("s", first).setField("a", 1)
+    const there = [DStruct.migration(first, ({ a, size }) => ({ b: a, size }))]
+    yield* Migrations.migrate(DStruct.make("s", { ...second, migrations: there }))
+    const migrations = [DStruct.migration(second, ({ b, size }) => ({ a: b, size }))]
+    assert.match(yield* errorsOf(DStruct.make("s", { ...first, migrations })), /storedVersion: 2/)
+    const fields = { ...first.fields, a: key.annotate({ storedVersion: 2 }) }
+    const third = DStruct.make("s", { ...first, fields, migrations })
+    yield* third.setField("size", 8)
+    yield* gives(third.get, { a: 1, size: 8 })
+  }).pipe(inMemory)
+)
+
+it.effect("a kept field is compared in its stored form, also if the migration modifies its argument", () =>
+  Effect.gen(function* () {
+    class Person extends Schema.Class<Person>("Person")({ name: text }) {}
+    const Before = Schema.Struct({ owner: User, at: Schema.Date })
+    const After = Schema.Struct({ owner: Person, at: Schema.Date, n: key })
+    const after = (up: (old: typeof Before.Type) => object) =>
+      mapOf(After, Migrations.migration(Before, (old) => ({ at: old.at, owner: new Person({ name: old.owner.name }), n: 0, ...up(old) })))
+    yield* mapOf(Before).set(0, { owner: new User({ name: "Ada King" }), at: new Date(1) })
+    yield* gives(errorsOf(after(() => ({}))), "")
+    assert.match(yield* errorsOf(after(() => ({ owner: new Person({ name: "Ada" }) }))), /key 0\b.*field "owner"/)
+    yield* fails(after(({ at }) => ({ n: at.setTime(0) })).get(0), "Undecodable", /field "at"/)
+  }).pipe(inMemory)
+)
+
+it.effect("a field that contains its own changed Schema is not kept", () =>
+  Effect.gen(function* () {
+    const Before: Any = Schema.Struct({ children: Schema.Array(Schema.suspend(() => Before)) })
+    const After: Any = Schema.Struct({ n: key, children: Schema.Array(Schema.suspend(() => After)) })
+    const up = ({ children }: any): unknown => ({ n: 0, children: children.map(up) })
+    yield* mapOf(Before).set(0, { children: [{ children: [] }] })
+    yield* gives(errorsOf(mapOf(After, Migrations.migration(Before, up))), "")
+  }).pipe(inMemory)
+)
+
+for (const [name, fill] of Object.entries({ token: () => crypto.randomUUID(), time: () => new Date().toISOString() })) {
+  it.effect(`check refuses a migration that fills in a new ${name} each time`, () =>
+    Effect.gen(function* () {
+      const before = { value: Schema.Struct({ n: key }), initial: { n: 0 } }
+      const migrations = [Migrations.migration(before.value, ({ n }) => ({ n, added: fill() }))]
+      const value = Schema.Struct({ n: key, added: text })
+      yield* mapOf(before.value).set(0, { n: 1 })
+      yield* DDoc.make("doc", before).set({ n: 1 })
+      yield* DJobs.make("jobs", { value: before.value }).add({ n: 1 })
+      const doc = DDoc.make("doc", { value, migrations, initial: { n: 0, added: "" } })
+      assert.match(yield* errorsOf(mapOf(value, ...migrations)), /another result each time/)
+      assert.match(yield* errorsOf(doc), /another result each time/)
+      assert.match(yield* errorsOf(DJobs.make("jobs", { value, migrations })), /another result each time/)
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("check and migrate compare only the indexes whose cells code decides", () =>
+  Effect.gen(function* () {
+    const Before = Schema.Struct({ plain: text, coded: Schema.FiniteFromString })
+    const indexes = { plain: { fields: ["plain"] }, coded: { fields: ["coded"] } } as const
+    const value = Schema.Struct({ ...Before.fields, n: key })
+    const migrations = [Migrations.migration(Before, (old) => ({ ...old, n: 0 }))]
+    const next = DMap.indexed("map", { key, value, indexes, migrations })
+    yield* DMap.indexed("map", { key, value: Before, indexes }).set(0, { plain: "a", coded: 1 })
+    const compared: Array<string> = []
+    const onIndexProgress = ({ index }: Migrations.IndexProgress) => Effect.sync(() => compared.push(index))
+    yield* Migrations.check([next], { onIndexProgress })
+    yield* Migrations.migrate(next, { onIndexProgress })
+    assert.deepEqual(compared, ["coded", "coded"])
+  }).pipe(inMemory)
+)
