@@ -29,7 +29,7 @@ const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known sharedWriter knownFits lastSession warned frozen kinds maps " +
   "recordsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
-  "quietUntilMillis atExit"
+  "quietUntilMillis atExit knownKept"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

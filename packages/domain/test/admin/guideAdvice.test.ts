@@ -43,7 +43,12 @@ const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
     [{}, {}]
   ],
   "remove the optional field of the last release": [[{ note }, {}], [anew, {}], {}],
-  "remove the optional field of the last of three releases": [[{ note, tag: note }, {}], [{ ...anew, note }, {}], {}, { note }],
+  "remove the optional field of the last of three releases": [
+    [{ note, tag: note }, {}],
+    [{ ...anew, note }, {}],
+    {},
+    { note }
+  ],
   "require an optional field": [[{ note }, {}], [{ note: text }, { note: "" }], {}],
   "rename a field": [
     [{ n: int }, { n: 1 }],
@@ -136,11 +141,7 @@ it.effect("the check refuses a migration that the values of an equal, earlier Sc
       )
     yield* release({ n: int }).set(1, { id: 1, n: 1 })
     yield* release(running).set(2, { id: 2, n: 2 })
-    yield* fails(
-      Effect.provide(Effect.void, Migrations.layerCheck([inCents("n")])),
-      "SchemaMismatch",
-      /has had before/
-    )
+    yield* fails(Effect.provide(Effect.void, Migrations.layerCheck([inCents("n")])), "SchemaMismatch", /has had before/)
     assert.deepEqual(
       (yield* inCents("cents").values()).map(({ cents }) => cents),
       [100, 200]

@@ -20,7 +20,12 @@ const errorsOf = <C extends { readonly name: string }>(collection: C) =>
 class User extends Schema.Class<User>("User")({ name: text }) {}
 
 const returns: Record<string, readonly [Any, unknown, Any, unknown]> = {
-  "an optional field": [Schema.Struct({ a: Schema.optionalKey(text) }), { a: "" }, Schema.Struct({ a: text }), { a: "" }],
+  "an optional field": [
+    Schema.Struct({ a: Schema.optionalKey(text) }),
+    { a: "" },
+    Schema.Struct({ a: text }),
+    { a: "" }
+  ],
   "a number with a check": [key, 1, text, "1"],
   "a union": [Schema.NullOr(text), null, text, ""],
   "a class": [User, new User({ name: "a" }), text, "a"]
@@ -42,8 +47,8 @@ for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
         const step1 = mapOf(Between, Migrations.migrationBack(Current, toSecond, { up: toFirst }))
         const step2 = mapOf(Current, forwards)
         yield* gives(errorsOf(step2), "")
-        yield* gives(step2.update(0, (value) => value), first)
-        yield* gives(step1.update(0, (value) => value), second)
+        yield* gives(step2.modify(0, (value) => value), Option.some(first))
+        yield* gives(step1.modify(0, (value) => value), Option.some(second))
         yield* Migrations.migrate(step2)
         yield* gives(mapOf(Current).values(), [first])
         assert.isDefined(Option.getOrThrow(yield* Catalog.get("map")).value)
@@ -74,7 +79,15 @@ it.effect("a kept field is compared in its stored form, also if the migration mo
     const Before = Schema.Struct({ owner: User, at: Schema.Date })
     const After = Schema.Struct({ owner: Person, at: Schema.Date, n: key })
     const after = (up: (old: typeof Before.Type) => object) =>
-      mapOf(After, Migrations.migration(Before, (old) => ({ at: old.at, owner: new Person({ name: old.owner.name }), n: 0, ...up(old) })))
+      mapOf(
+        After,
+        Migrations.migration(Before, (old) => ({
+          at: old.at,
+          owner: new Person({ name: old.owner.name }),
+          n: 0,
+          ...up(old)
+        }))
+      )
     yield* mapOf(Before).set(0, { owner: new User({ name: "Ada King" }), at: new Date(1) })
     yield* gives(errorsOf(after(() => ({}))), "")
     assert.match(yield* errorsOf(after(() => ({ owner: new Person({ name: "Ada" }) }))), /key 0\b.*field "owner"/)

@@ -285,7 +285,7 @@ export const exactExportLaws: ReadonlyArray<Law> = [
       const initial = { price: 0, phone: "" }
       yield* DDoc.make("parts-doc", { value: Old, initial }).set({ price: 1, phone: "123" })
       yield* DStruct.make("parts-struct", { fields: Old.fields, initial }).patch({ price: 1, phone: "123" })
-      const fields = { price: Schema.Int, phones: Schema.Array(Schema.String) }
+      const fields = { price: Schema.Number, phones: Schema.Array(Schema.String) }
       const options = { migrations, initial: { price: 0, phones: [] } }
       const holders = [
         holderOf(

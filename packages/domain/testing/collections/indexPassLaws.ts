@@ -48,11 +48,11 @@ export const indexPassLaws: ReadonlyArray<Law> = [
         totals: { thousand: by(1_000) }
       })
       yield* DMap.make(name, { key, value: Old }).setMany(numbered((i) => new Date(i)))
-      // Each pass has its own sample. `check` reads the values, and then compares the indexes.
+      // Each pass has its own sample. `check` converts the values twice, and then compares the indexes.
       // `migrate` builds, rewrites, and then compares values that need no migration.
       for (const [pass, most] of [
         [Effect.andThen(map.by.ten.count(), map.totals.thousand.get(0)), 2.2],
-        [Migrations.check([map]), 2.2],
+        [Migrations.check([map]), 3.2],
         [Migrations.migrate(map), 1.2]
       ] as const) {
         decodes = 0

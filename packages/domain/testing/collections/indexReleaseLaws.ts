@@ -177,8 +177,15 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const Renamed = Schema.Struct({ email: text, group: key })
       const lenient = (user: any) => Option.toArray(Option.liftThrowable(() => user.team ?? user.group)())
-      const indexes = { lower: { key: text, of: (user: any) => [user.email.toLowerCase()] }, lenient: { key, of: lenient } }
-      const old = DMap.indexed("release-of", { key, value: Before, indexes: { ...indexes, team: { fields: ["team"] } } })
+      const indexes = {
+        lower: { key: text, of: (user: any) => [user.email.toLowerCase()] },
+        lenient: { key, of: lenient }
+      }
+      const old = DMap.indexed("release-of", {
+        key,
+        value: Before,
+        indexes: { ...indexes, team: { fields: ["team"] } }
+      })
       const migrations = [Migrations.migration(Before, ({ email, team }) => ({ email, group: team }))]
       const next = DMap.indexed(old.name, { key, value: Renamed, indexes, migrations })
       yield* old.setMany(users(2))

@@ -138,7 +138,9 @@ const withNewFields = (plan: Plan, root: Root, depth: number): Plan => {
       return part.t === "container" ? { ...part, of: wrap(part.of) } : withNewFields(part, root, depth)
     return times === 0 ? part : { t: "union", of: [wrap(part, times - 1)] }
   }
-  return plan.t === "struct" ? { ...plan, fields: plan.fields.map((field) => ({ ...field, plan: wrap(field.plan) })) } : plan
+  return plan.t === "struct"
+    ? { ...plan, fields: plan.fields.map((field) => ({ ...field, plan: wrap(field.plan) })) }
+    : plan
 }
 
 const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Version, edge?: Edge): Version => {

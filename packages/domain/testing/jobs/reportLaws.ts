@@ -113,8 +113,12 @@ export const reportLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const Noted = Schema.Struct({ ...Cents.fields, note: Schema.optionalKey(Schema.String) })
       const [older, newer] = [make("law-noted", { result: Cents }), make("law-noted", { result: Noted })]
-      const resultMigrations = [Migrations.migration(Noted, ({ cents }) => ({ cents: cents * 100, isExact: true }))]
-      const Exact = Schema.Struct({ ...Noted.fields, cents: Schema.Finite, isExact: Schema.optionalKey(Schema.Boolean) })
+      const resultMigrations = [Migrations.migration(Noted, (old) => ({ ...old, cents: old.cents * 100, isExact: true }))]
+      const Exact = Schema.Struct({
+        ...Noted.fields,
+        cents: Schema.Finite,
+        isExact: Schema.optionalKey(Schema.Boolean)
+      })
       const converting = make("law-noted", { result: Exact, resultMigrations })
       const run = (jobs: Jobs, result: object) =>
         Effect.tap(
@@ -127,7 +131,7 @@ export const reportLaws: ReadonlyArray<Law> = [
         [{ cents: 1 }, { cents: 2 }]
       )
       assert.equal((yield* findings(older)) + (yield* findings(newer)), "")
-      assert.deepEqual(yield* converting.awaitResult(second), { cents: 200, isExact: true })
+      assert.deepEqual(yield* converting.awaitResult(second), { cents: 200, note: "new", isExact: true })
       yield* expectRefusal(newer.get(yield* run(converting, { cents: 300 })), "Undecodable", /has migrated/)
     })
   }

@@ -10,7 +10,7 @@ import { isStoredAlike } from "../../schema/keptFields.ts"
 /** Ends the wait for the next millisecond if a test has stopped the clock. */
 const maxClockReads = 200_000
 
-/** A migration is a plain function, so it sees the clock of `new Date()`, and never Effect's. */
+/** A migration is a plain function, so it reads the process's own clock, and never Effect's. */
 const wallMillis = (): number => Date.now()
 
 /** Collects the conversions of some values, and then runs each again in a later millisecond. */

@@ -213,7 +213,9 @@ export class IndexUpkeep {
           open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
         )
         const doubted = yield* indexes.operation((tx) =>
-          used.filter(({ id, mismatch }, i) => mismatch !== undefined || indexes.records.needsVerification(tx, id, open[i]!))
+          used.filter(
+            ({ id, mismatch }, i) => mismatch !== undefined || indexes.records.needsVerification(tx, id, open[i]!)
+          )
         )
         const found = yield* findDifferences(indexes, doubted, verification)
         const again: Array<Declared<any, any>> = []

@@ -7,7 +7,17 @@
  * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts`
  * checks them against the codec.
  */
-import { cellPath, equal, type Field, isClassShape, oneOf, type Shape, type ShapeOf, versionOf, withVersion } from "./Shape.ts"
+import {
+  cellPath,
+  equal,
+  type Field,
+  isClassShape,
+  oneOf,
+  type Shape,
+  type ShapeOf,
+  versionOf,
+  withVersion
+} from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
