@@ -47,8 +47,14 @@ for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
         const step1 = mapOf(Between, Migrations.migrationBack(Current, toSecond, { up: toFirst }))
         const step2 = mapOf(Current, forwards)
         yield* gives(errorsOf(step2), "")
-        yield* gives(step2.modify(0, (value) => value), Option.some(first))
-        yield* gives(step1.modify(0, (value) => value), Option.some(second))
+        yield* gives(
+          step2.modify(0, (value) => value),
+          Option.some(first)
+        )
+        yield* gives(
+          step1.modify(0, (value) => value),
+          Option.some(second)
+        )
         yield* Migrations.migrate(step2)
         yield* gives(mapOf(Current).values(), [first])
         assert.isDefined(Option.getOrThrow(yield* Catalog.get("map")).value)

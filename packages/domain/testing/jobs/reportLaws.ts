@@ -113,7 +113,9 @@ export const reportLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const Noted = Schema.Struct({ ...Cents.fields, note: Schema.optionalKey(Schema.String) })
       const [older, newer] = [make("law-noted", { result: Cents }), make("law-noted", { result: Noted })]
-      const resultMigrations = [Migrations.migration(Noted, (old) => ({ ...old, cents: old.cents * 100, isExact: true }))]
+      const resultMigrations = [
+        Migrations.migration(Noted, (old) => ({ ...old, cents: old.cents * 100, isExact: true }))
+      ]
       const Exact = Schema.Struct({
         ...Noted.fields,
         cents: Schema.Finite,
