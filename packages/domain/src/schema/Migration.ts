@@ -49,7 +49,8 @@ export interface BackOptions<Later, Current> {
  *   ones. To turn euros into cents, also rename the field. Only `(value) => value` from the current Schema
  *   is ignored, because it would change nothing.
  * - The collection has had the current Schema before `from`. The store could not tell this release from a rollback. Make
- *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. For a rollback, use `migrationBack`.
+ *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. If `from` is a later Schema, use
+ *   `migrationBack`.
  * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
  *   probably wrong, and the error lists the differences. If there are no such values, or once values of the current
  *   Schema are stored, this is only a warning in the log and in `check`.

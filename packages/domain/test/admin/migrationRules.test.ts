@@ -1,6 +1,6 @@
 /** The rules for migrations: no return to an earlier Schema, kept fields, and one result for each value. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Logger, Option, Schema } from "effect"
+import { Effect, Logger, Option, Schema, SchemaTransformation } from "effect"
 import { Catalog, DDoc, DJobs, DMap, DStruct, Migrations, Store } from "../../src/index.ts"
 import { fails, gives } from "../../testing/collections/migrationLaws.ts"
 
@@ -62,6 +62,91 @@ for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
     }).pipe(inMemory)
   )
 }
+
+const Optional = Schema.Struct({ name: text, phone: Schema.optionalKey(text) })
+const Required = Schema.Struct({ name: text, phone: text })
+const requirePhone = Effect.gen(function* () {
+  yield* mapOf(Optional).set(0, { name: "Ada" })
+  const migration = Migrations.migration(Optional, (user) => ({ phone: "", ...user }))
+  yield* Migrations.migrate(mapOf(Required, migration))
+})
+
+it.effect("a return without a migration is refused, and works by the advice", () =>
+  Effect.gen(function* () {
+    yield* requirePhone
+    assert.include(yield* errorsOf(mapOf(Optional)), ".annotate({ storedVersion: 2 })")
+    const anew = mapOf(Optional.annotate({ storedVersion: 2 }))
+    yield* gives(errorsOf(anew), "")
+    yield* anew.modify(0, ({ name }) => ({ name }))
+    yield* gives(anew.values(), [{ name: "Ada" }])
+  }).pipe(inMemory)
+)
+
+it.effect("a Schema that is only narrower than an earlier one is no return", () =>
+  Effect.gen(function* () {
+    yield* requirePhone
+    const Named = Schema.Struct({ name: text })
+    const migration = Migrations.migration(Required, ({ name }) => ({ name }))
+    yield* gives(errorsOf(mapOf(Named, migration)), "")
+    yield* Migrations.migrate(mapOf(Named, migration))
+    yield* gives(mapOf(Named).values(), [{ name: "Ada" }])
+  }).pipe(inMemory)
+)
+
+it.effect("a migration back that is declared as a plain one converts no earlier value", () =>
+  Effect.gen(function* () {
+    const Noted = Schema.Struct({ price: key, note: Schema.optionalKey(text) })
+    const Later = Schema.Struct({ ...Noted.fields, price: Schema.Finite })
+    const down = (later: typeof Later.Type) => ({ ...later, price: later.price / 100 })
+    yield* mapOf(Schema.Struct({ price: key })).set(0, { price: 100 })
+    yield* mapOf(Noted).set(1, { price: 200 })
+    yield* fails(mapOf(Noted, Migrations.migration(Later, down)).get(0), "SchemaMismatch", /migrationBack/)
+    yield* gives(mapOf(Noted, Migrations.migrationBack(Later, down)).values(), [{ price: 100 }, { price: 200 }])
+  }).pipe(inMemory)
+)
+
+it.effect("migrate keeps an index by kept fields that only another process declares", () =>
+  Effect.gen(function* () {
+    const indexes = { name: { fields: ["name"] }, phone: { fields: ["phone"] } } as const
+    const old = DMap.indexed("map", { key, value: Optional, indexes })
+    yield* old.set(1, { name: "Eve" })
+    yield* requirePhone
+    const other = DMap.indexed("map", { key, value: Required, indexes })
+    const left = yield* DMap.storedIndexes(other)
+    assert.deepEqual(
+      left.map(({ isUsed, name }) => [name, isUsed]),
+      [["name", true]]
+    )
+    yield* gives(other.by.name.count(), 2)
+  }).pipe(inMemory)
+)
+
+it.effect("an old release takes no stored field for a field that its own transformation makes", () =>
+  Effect.gen(function* () {
+    class Loud {
+      readonly name: string
+      constructor(name: string) {
+        this.name = name.toUpperCase()
+      }
+    }
+    const loud = SchemaTransformation.transform<Loud, any>({
+      decode: ({ name }) => new Loud(name),
+      encode: ({ name }) => ({ name: name.toLowerCase(), phone: "" })
+    })
+    const [Before, After] = [Optional, Required].map((stored: Any) =>
+      stored.pipe(Schema.decodeTo(Schema.instanceOf(Loud), loud))
+    ) as [Any, Any]
+    const indexes = { name: { key: text, of: ({ name }: Loud) => [name], unique: true } } as const
+    const old = DMap.indexed("map", { key, value: Before, indexes })
+    const migrations = [Migrations.migration(Before, ({ name }) => new Loud(name))]
+    const next = DMap.indexed("map", { key, value: After, indexes, migrations })
+    yield* old.set(0, new Loud("Ada"))
+    assert.match((yield* Migrations.check([next])).map(({ message }) => message).join(), /may need a field/)
+    yield* next.set(1, new Loud("Eve"))
+    yield* fails(old.by.name.get("EVE"), "Undecodable")
+    yield* fails(old.set(2, new Loud("Eve")), "Undecodable")
+  }).pipe(inMemory)
+)
 
 it.effect("a record is made new by one of its fields, and its unset fields count as kept", () =>
   Effect.gen(function* () {

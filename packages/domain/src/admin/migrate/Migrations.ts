@@ -84,7 +84,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
  * the values, it compares the indexes with all entries, as `check` does, and builds one anew that lacks any. At the end it
- * drops the indexes that were built for the old Schema.
+ * drops the indexes that were built for the old Schema, except those by `fields` that the migrations keep.
  *
  * Other processes go on meanwhile, and no write of theirs is lost. Its commits take at most half of the time.
  * If a step conflicts with another writer, the step gives way. You can interrupt it, kill it, or run it in
