@@ -14,7 +14,7 @@ import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { countGrantable, type Modes, permitModes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
-import { countGranted, type Demand, maxTicketsRead, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
+import { countGranted, type Demand, firstLimit, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
 import {
   type Remove,
   type Ticket,
@@ -153,12 +153,20 @@ export const requestPermits = (
 ): Appended | undefined =>
   isOpen(tx, session) ? { index: append(tx, queue, session.id, nonce, fields, isEmpty), isGranted: isEmpty } : undefined
 
-/** Returns the earlier requests for a semaphore, or `undefined` if the record is gone. Costs one trip. */
+/**
+ * Returns the earlier requests for a semaphore, or `undefined` if the record is gone. Costs one trip, or more if many
+ * of them fit into the permits together.
+ */
 export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand): TicketsAhead | undefined => {
-  const range = { start: queue, end: queue + stampOf(recordKey), limit: maxTicketsRead(own), reverse: true }
+  const range = { start: queue, end: queue + stampOf(recordKey), limit: firstLimit(own), reverse: true }
   tx.prefetch([recordKey], [range])
   if (tx.get(recordKey) === undefined) return undefined
-  return TicketsAhead.of(own, [tx.range(range).map(({ key, value }) => [key, storedDemandOf(value)])])
+  const read = (limit: number): TicketsAhead => {
+    const tickets = tx.range({ ...range, limit }).map(({ key, value }) => [key, storedDemandOf(value)] as const)
+    const ahead = TicketsAhead.of(own, [tickets], limit)
+    return ahead.nextLimit === undefined ? ahead : read(ahead.nextLimit)
+  }
+  return read(range.limit)
 }
 
 /**

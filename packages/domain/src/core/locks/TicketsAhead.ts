@@ -43,16 +43,23 @@ export const countGranted = (queue: ReadonlyArray<Demand>): number => {
   return firstWaiting < 0 ? queue.length : firstWaiting
 }
 
-/**
- * Returns how many tickets of one range a waiter reads at most, the nearest first. With all of a long queue, each
- * release would cost as much as there are waiters.
- */
-export const maxTicketsRead = ({ permits }: Demand): number => Math.min(2 * permits + 8, 2 ** 30)
+/** A waiter's first read has at most so many tickets, and each further read at most so many times the one before. */
+const maxFirstTickets = 64
+const maxGrowth = 16
+
+/** Returns how many tickets of a weight take the permits twice, and a few more. */
+const ticketsFor = ({ permits, weight }: Demand): number => 2 * Math.ceil(permits / weight) + 8
 
 /**
- * A waiter that could not read all tickets ahead of it reads again when only this fraction of the known ones is left.
- * These still take more than its permits. So it reads again while it must wait anyway, and the read does not delay its
- * grant.
+ * Returns how many tickets of one range a waiter reads at first, the nearest first. With all of a long queue, each
+ * release would cost as much as there are waiters. Permits may be bytes, so only their ratio to a weight counts.
+ */
+export const firstLimit = (own: Demand): number => Math.min(ticketsFor(own), maxFirstTickets)
+
+/**
+ * A waiter that could not read all tickets ahead of it reads again when only this fraction of the known weight is left.
+ * That is still more than its permits (`nextLimit`). So it reads again while it must wait anyway, and the read does not
+ * delay its grant.
  */
 const readAgainAt = 3 / 4
 
@@ -65,7 +72,7 @@ export class TicketsAhead {
    * their queue.
    */
   readonly tickets: Map<Key, Demand>
-  /** The waiter reads again when so many tickets are left. `undefined` if it has read all. */
+  /** The waiter reads again when the tickets that are left weigh so much. `undefined` if it has read all. */
   readonly lowWatermark: number | undefined
   private readonly own: Demand
   private weight = 0
@@ -77,11 +84,22 @@ export class TicketsAhead {
     for (const { weight } of this.tickets.values()) this.weight += weight
   }
 
-  /** Each of `ranges` has up to `maxTicketsRead` tickets, the nearest first. */
-  static of(own: Demand, ranges: ReadonlyArray<ReadonlyArray<readonly [Key, Demand]>>): TicketsAhead {
+  /** Each of `ranges` has up to `limit` tickets, the nearest first. */
+  static of(own: Demand, ranges: ReadonlyArray<ReadonlyArray<readonly [Key, Demand]>>, limit: number): TicketsAhead {
     const tickets = ranges.flat().reverse()
-    const hasAll = ranges.every(({ length }) => length < maxTicketsRead(own))
-    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(tickets.length * readAgainAt))
+    const hasAll = ranges.every(({ length }) => length < limit)
+    const weight = tickets.reduce((sum, [, demand]) => sum + demand.weight, 0)
+    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(weight * readAgainAt))
+  }
+
+  /**
+   * Returns how many tickets a new waiter must read instead, or `undefined` if it has read enough. Light tickets can't
+   * show that it must wait, and it would never hear of the ones before them.
+   */
+  get nextLimit(): number | undefined {
+    const { lowWatermark, own, tickets, weight } = this
+    if (lowWatermark === undefined || weight >= 1.5 * own.permits) return undefined
+    return Math.min(ticketsFor({ permits: own.permits, weight: weight / tickets.size }), maxGrowth * tickets.size)
   }
 
   /** For the model checker, whose states never change. */
@@ -108,7 +126,7 @@ export class TicketsAhead {
       this.tickets.delete(key)
       this.weight -= ticket.weight
     }
-    if (this.lowWatermark !== undefined && this.tickets.size <= this.lowWatermark) return "unknown"
+    if (this.lowWatermark !== undefined && this.weight <= this.lowWatermark) return "unknown"
     return this.isGranted ? "granted" : "waits"
   }
 }

@@ -12,7 +12,7 @@ import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { Mode, NodeMode } from "../../core/locks/LockRules.ts"
-import { conflicting, exclusive, maxTicketsRead, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
+import { conflicting, exclusive, firstLimit, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
 import {
   prefixes,
   sidOf,
@@ -125,14 +125,15 @@ export const ticketsAhead = (
   tree: Key,
   nodes: ReadonlyArray<NodeMode>
 ): TicketsAhead | undefined => {
-  const limit = maxTicketsRead(exclusive)
+  const limit = firstLimit(exclusive)
   const before = conflictingTicketRanges(tree, nodes, Cells.stampOf(recordKey))
   const ranges = before.map(({ end, start }) => ({ start, end, limit, reverse: true }))
   tx.prefetch([recordKey], ranges)
   if (tx.get(recordKey) === undefined) return undefined
   return TicketsAhead.of(
     exclusive,
-    ranges.map((range) => tx.range(range).map(({ key }) => [key, conflicting]))
+    ranges.map((range) => tx.range(range).map(({ key }) => [key, conflicting])),
+    limit
   )
 }
 
