@@ -161,6 +161,11 @@ export interface ReadCache {
    */
   readonly willHear?: ((channels: ReadonlyArray<Channel>) => boolean) | undefined
   /**
+   * Called before the process asks for a turn, with what its transactions will probably read. Optional. Other processes
+   * wait during a turn, so the cache should keep its cells current, even if that costs traffic.
+   */
+  readonly expectTurn?: ((reads: ReadRequest) => void) | undefined
+  /**
    * Frees the memory of cells and ranges that are unlikely to be read again, such as those of a migration. Optional.
    */
   readonly evict?: ((used: ReadRequest) => void) | undefined

@@ -14,6 +14,9 @@
  * A response can also bring the new values of the changed keys. For that, a channel has a second credit. A commit earns
  * some if it has read a cell that another process had changed, because that value has saved, or would have saved, a
  * round trip. A transaction that only reads earns none: it has to ask the store anyway.
+ *
+ * A process that takes turns needs no credit for values. A value that a member lacks stops all processes for a round
+ * trip, which costs about as much as a thousand values.
  */
 import type { CommitKeys, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -51,6 +54,9 @@ const maxChannelBytes = 256
  * so many calls (`filtersUntil`).
  */
 const patienceCalls = 1024
+
+/** After a process has asked for a turn, so many calls ask for the values of all heard channels. */
+const turnCalls = 32
 
 /** About what a commit adds to a response besides its keys, in bytes. */
 const commitBytes = 16
@@ -100,6 +106,8 @@ export class CacheInterest {
    * the responses than it costs, or while some channel is not heard.
    */
   private filtersUntil = patienceCalls
+  /** The calls before this number ask for values without credit. */
+  private turnsUntil = 0
 
   /** Returns the channels for the next call. */
   ask(): ReadonlyArray<Channel> {
@@ -109,7 +117,14 @@ export class CacheInterest {
 
   /** Returns the channels whose values the next call asks for. */
   askValues(): ReadonlyArray<Channel> | undefined {
-    return (this.selection ??= this.select()).withValues
+    const { named, withValues } = (this.selection ??= this.select())
+    return this.calls < this.turnsUntil ? named : withValues
+  }
+
+  /** Notes that a turn will read from these channels. They earn credit, so that their cells outlive foreign commits. */
+  expectTurn(channels: ReadonlyArray<Channel>): void {
+    this.turnsUntil = this.calls + turnCalls
+    for (const channel of channels) this.addCredit(this.use(channel), roundTripCredit)
   }
 
   private forgetUnused(): void {
@@ -212,6 +227,7 @@ export class CacheInterest {
   }
 
   chargeValues(values: ReadonlyArray<Entry>): void {
+    if (this.calls < this.turnsUntil) return
     for (const { cell, key } of values) this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
   }
 

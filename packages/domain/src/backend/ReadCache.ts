@@ -148,6 +148,11 @@ export class ReadCache implements Backend.ReadCache {
     return !channels.map((channel) => this.interest.willHear(channel)).includes(false)
   }
 
+  expectTurn({ keys, ranges }: ReadRequest): void {
+    const channels = [...keys.map(prefixOf), ...ranges.map(channelOf)]
+    this.interest.expectTurn(channels.filter((channel) => channel !== everything))
+  }
+
   evict({ keys, ranges }: ReadRequest): void {
     for (const range of ranges) this.ranges.delete(rangeName(range))
     this.cells.evict(keys)

@@ -253,6 +253,7 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     confirmations: () => cache()?.confirmations?.() ?? 0,
     recentKeys: (from, to, channels, cells) => cache()?.recentKeys?.(from, to, channels, cells) ?? [],
     willHear: (channels) => cache()?.willHear?.(channels) ?? true,
+    expectTurn: (reads) => cache()?.expectTurn?.(reads),
     evict: (used) => cache()?.evict?.(used)
   }
 }

@@ -536,6 +536,9 @@ export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransact
     : mayLineUp(contender.standing, contender.history)
 }
 
+/** Returns the turn in which the body of a transaction runs. */
+export const turnOf = (tx: TxView): Turn | undefined => contenderIn(asAttempt(tx).transaction)?.turn
+
 /** Whether an earlier attempt has lost to another process since the last wait. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>
   contenderIn(asAttempt(tx).transaction)?.lostSpots !== undefined

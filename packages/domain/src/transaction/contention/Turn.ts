@@ -16,7 +16,7 @@ import * as Exit from "effect/Exit"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Write } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
-import { distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { concat, distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { channelOf } from "../../core/keys/Channels.ts"
@@ -43,6 +43,9 @@ const slowCommits = 6
 /** The most members of a turn, and the most keys and ranges that it fetches for them. */
 export const maxMembers = 256
 const maxReads = 4096
+
+/** The most rows of a range that a member reads ahead for the others. */
+const maxRowsAhead = 1024
 
 /** A transaction in line. */
 export interface Place {
@@ -101,6 +104,10 @@ export class Turn {
    */
   private admitted: ReadonlyArray<Place> = []
   readonly members = new Set<Place>()
+  /** What later members will read. The next fetch of any member brings it along (`reads/Fetcher.ts`). */
+  expected: Reads = noReads
+  /** The names of the ranges in which a member has read ahead. */
+  private readonly rangesReadAhead = new Set<Key>()
   /** The key of the priority cell that the process has written for this turn, if any. */
   sharedKey: Key | undefined = undefined
   /**
@@ -171,6 +178,7 @@ export class Turn {
       const places = this.coveredWaiters()
       if (places[0] !== undefined) places[0].wasOldest = true
       const reads = backend.readCache === undefined ? noReads : readsOf(places)
+      backend.readCache?.expectTurn?.(reads)
       const footprint = Footprint.ofTurn(this.spots)
       if (backend.capabilities.hasKeyTurns === true) {
         this.isInStore = true
@@ -258,6 +266,19 @@ export class Turn {
       this.blocked.set(place, Deferred.makeUnsafe())
     }
     return Deferred.await(this.blocked.get(place)!)
+  }
+
+  /**
+   * Called when a member has read the first `limit` rows of a range. If further members change that range, they mostly
+   * want the rows after these, as with the first free seat. `keysOf` returns the keys that so many rows lead to. It may
+   * suspend the member, which then calls this again.
+   */
+  readAhead(name: Key, limit: number, keysOf: (rows: number) => ReadonlyArray<Key>): void {
+    if (this.rangesReadAhead.has(name) || ![...this.spots].some(({ start }) => start === name)) return
+    const takers = this.admitted.filter(({ changed, spots }) => (changed ?? spots).some(({ start }) => start === name))
+    const rows = Math.min(limit * takers.length, maxRowsAhead)
+    if (rows > limit) this.expected = concat(this.expected, { keys: keysOf(rows), ranges: [] })
+    this.rangesReadAhead.add(name)
   }
 
   private mayHold(place: Place): boolean {

@@ -34,7 +34,7 @@ import { typeBytes } from "../../core/keys/KeyCodec.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { dependencyOf, isBatchRefused, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
 import { lastKey, type SpeculativeReads } from "../commits/SpeculativeReads.ts"
-import type { ContendedEngine } from "../contention/Contender.ts"
+import { type ContendedEngine, contenderIn } from "../contention/Contender.ts"
 import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { Fetch } from "./Fetch.ts"
@@ -188,6 +188,11 @@ export class Fetcher {
     // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads at
     // once.
     if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
+    const turn = contenderIn(transaction)?.turn
+    if (turn !== undefined) {
+      snapshot.fetched.expected = concat(snapshot.fetched.expected, turn.expected)
+      turn.expected = noReads
+    }
     const wanted = fetch.operations > 1 ? distinct(fetch) : { keys: fetch.keys, ranges: fetch.ranges }
     // Moves the snapshot over the commits of this process first, so that the request doesn't fetch data that they have
     // overwritten.
