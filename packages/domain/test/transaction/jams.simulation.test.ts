@@ -27,8 +27,8 @@ interface Plan {
   readonly pauseMillis?: number
 }
 
-/** Eight processes serve a plan. Returns the requests of its last 500 ms. One that stays open takes for ever. */
-const lastRequestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
+/** Eight processes serve a plan. Returns its requests. One that stays open takes for ever. */
+const requestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
   const [sim, random] = [new Sim({ seed, taskMillis: 0.0001, idleIterations: 1 }), new Prng(seed)]
   const times = Array.makeBy(burst + (perSecond * millis) / 1000, (i) => (i < burst ? 500 : random.below(millis)))
   const requests = times.toSorted((a, b) => a - b).map((at, id) => ({ at, id, millis: Infinity }))
@@ -46,10 +46,12 @@ const lastRequestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }:
     }
     yield* Effect.sleep(2_000)
     expect(requests.filter((each) => each.millis === Infinity)).toEqual([])
-    return requests.filter(({ at }) => at > millis - 500)
+    return requests
   })
   return sim.run(Effect.scoped(program))
 }
+
+const lastRequestsOf = async (plan: Plan) => (await requestsOf(plan)).filter(({ at }) => at > plan.millis - 500)
 
 const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) =>
   Math.max(...requests.map(({ millis }) => millis))
@@ -62,12 +64,25 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     )
   })
 
-  it("the sale of the first free seat recovers from a burst", async () => {
+  it.each([800, 1_500])("a body of %i ms stops the others for twice its length at most", async (bodyMillis) => {
+    const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
+    const work = (id: number) => Tx.transact(id === 40 ? slow : add(0))
+    const requests = await requestsOf({ work, perSecond: 40, millis: 1_500 + 3 * bodyMillis, burst: 30 })
+    // The time in which some other request has been open for long.
+    const stopped = requests.filter(({ id, millis }) => id !== 40 && millis > 100)
+    const end = (before: ReadonlyArray<(typeof stopped)[number]>) => Math.max(0, ...before.map((r) => r.at + r.millis))
+    const added = stopped.map(({ at, millis }, i) => Math.max(at + millis - Math.max(at, end(stopped.slice(0, i))), 0))
+    const total = added.reduce((sum, each) => sum + each, 0)
+    expect(total).toBeGreaterThan(bodyMillis / 2)
+    expect(total).toBeLessThan(2 * bodyMillis + 50)
+  })
+
+  it("the members of a turn don't fetch their seats one by one", async () => {
     const work = Tx.fn("buy")(function* () {
       const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
       yield* seats.set(seat!, { isFree: false })
     })
-    expect(longestOf(await lastRequestsOf({ work, perSecond: 120, millis: 3_500, burst: 200 }))).toBeLessThan(250)
+    expect(longestOf(await requestsOf({ work, perSecond: 120, millis: 1_500, burst: 200 }))).toBeLessThan(250)
   })
 
   it("slow bodies that find an article sold out don't do so one by one", async () => {

@@ -44,7 +44,7 @@ import { backoffMillis, fewLosses, type History, mayLineUp, nextMove, type Stand
 import { askPolicies } from "./policies.ts"
 import { needsSnapshot, readsMoreThan } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
-import { maxBodyMillis, type MemberCommit, type Place, type Turn, type TurnEngine } from "./Turn.ts"
+import { maxBodyMillis, type MemberCommit, noticeAfterTurn, type Place, type Turn, type TurnEngine } from "./Turn.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
 /** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
@@ -312,7 +312,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.priority ??= new HeldPriority(engine)
       if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
       for (const channel of unsure) reads.widen(channel)
-      return this.priority.acquireShared(reads, contested, this.bodyMillis, this.lostTurns > 0)
+      const { fitsNoTurn } = this.history
+      const noticeMillis = fitsNoTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
+      return this.priority.acquireShared(reads, contested, noticeMillis, fitsNoTurn || this.lostTurns > 0)
     })
   }
 

@@ -44,32 +44,32 @@ export class HeldPriority implements Priority {
   }
 
   /**
-   * Waits for priority in all processes. `bodyMillis` is how long the last body took.
+   * Waits for priority in all processes.
    *
    * Another process learns of a new priority cell only from the response to its next commit, and that commit may still
    * cause a conflict. Such a conflict is costly for a slow attempt, and likely for a transaction that has had a turn or
    * a cell before. In these cases the transaction sleeps before its attempt (`givesNotice`), so that those commits come
-   * first. It sleeps about as long as its last body took. That body had a conflict, so the other writers commit within
-   * such a time.
+   * first. It sleeps for `noticeMillis`, usually as long as its last body took. That body had a conflict, so the other
+   * writers commit within such a time.
    */
   acquireShared(
     reads: Footprint,
     contested: Footprint,
-    bodyMillis: number,
+    noticeMillis: number,
     hadTurn: boolean
   ): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
     // If the transaction still has a cell from its last attempt, the other processes know of it already.
     const isKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)
-    const givesNotice = !isKnown && (hadTurn || this.hadCell || bodyMillis >= slowMillis)
+    const givesNotice = !isKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
     if (isKnown) localPriority.wakeBlocked()
     const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(reads, contested))
     return Effect.flatMap(acquired, (key) => {
       this.sharedKey = key
       this.hadCell = key !== undefined
       this.startTimer()
-      return givesNotice ? Effect.sleep(Math.min(bodyMillis, slowMillis)) : Effect.void
+      return givesNotice ? Effect.sleep(Math.min(noticeMillis, slowMillis)) : Effect.void
     })
   }
 

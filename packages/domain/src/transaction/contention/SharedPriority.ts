@@ -20,7 +20,7 @@ import * as Exit from "effect/Exit"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Cell, Entry, Range, Write } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range, ReadReply, ReadRequest, Write } from "../../core/commits/Commit.ts"
 import { fromValue, priorityPrefixOf, type Footprint } from "../../core/commits/Footprint.ts"
 import { Journal } from "../../core/commits/Journal.ts"
 import { noReads, type Reads } from "../../core/commits/Reads.ts"
@@ -130,13 +130,10 @@ export class SharedPriority {
     })
   )
 
-  /**
-   * Reads the priority cells, and removes those that are overdue. The same request brings the given reads into the read
-   * cache.
-   */
-  private readCells({ keys, ranges }: Reads = noReads): Effect.Effect<void, StoreError> {
+  /** Reads the priority cells, and removes those that are overdue. The same call has the reads of `request`. */
+  readCells(request: ReadRequest = noReads): Effect.Effect<ReadReply, StoreError> {
     const before = this.lastReadVersion
-    return Effect.flatMap(this.engine.backend.read({ keys, ranges: [this.cells, ...ranges] }), (reply) => {
+    return Effect.tap(this.engine.backend.read({ ...request, ranges: [this.cells, ...request.ranges] }), (reply) => {
       // The response to a later call has come first.
       if (this.lastReadVersion > Math.max(before, reply.version)) return Effect.void
       this.lastReadVersion = reply.version

@@ -14,7 +14,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Write } from "../../core/commits/Commit.ts"
+import type { TurnRequest, Write } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import { concat, distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
@@ -157,7 +157,7 @@ export class Turn {
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       // If no commit has ended the turn in the store, a separate call must end it.
-      if (this.isInStore && !hasEnded) yield* Effect.exit(this.ask([], noReads))
+      if (this.isInStore && !hasEnded) yield* Effect.exit(inTime(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
     })
   }
 
@@ -182,7 +182,8 @@ export class Turn {
       const footprint = Footprint.ofTurn(this.spots)
       if (backend.capabilities.hasKeyTurns === true) {
         this.isInStore = true
-        const reply = yield* this.ask([...this.spots], reads)
+        // The grant brings the priority cells. Otherwise the members could defeat a priority that began during the wait.
+        const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.spots]) }))
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
       }
@@ -191,13 +192,9 @@ export class Turn {
     })
   }
 
-  /**
-   * Asks the store for a turn on `spots`, and fetches `reads` in the same call. Each such request ends the previous
-   * turn in this slot, so a request without spots only ends the turn.
-   */
-  private ask(spots: ReadonlyArray<Spot>, reads: Reads) {
-    const turn = { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
-    return Effect.timeout(this.engine.backend.read({ ...reads, turn }), maxTurnWaitMillis + turnLeaseMillis)
+  /** Each request for a turn ends the previous turn in this slot, so a request without spots only ends the turn. */
+  private requestFor(spots: ReadonlyArray<Spot>): TurnRequest {
+    return { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
   }
 
   /** Returns the oldest waiters whose spots all belong to this turn. */
@@ -349,6 +346,17 @@ export class Turn {
     return monotonicMillis(this.engine.clock)
   }
 }
+
+const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurnWaitMillis + turnLeaseMillis)
+
+/**
+ * Returns how long a transaction whose body has outlasted a turn sleeps between its priority cell and its next attempt.
+ * Later turns learn of the cell with their grant, so it need only wait for a turn that is running. It adds half of the
+ * time by which its body was too long, for writers that take no turns. So the wasted turn and the sleep together stop
+ * the others for about one body at most.
+ */
+export const noticeAfterTurn = ({ groupCommit }: TurnEngine, bodyMillis: number): number =>
+  Math.max(slowCommits * groupCommit!.batchMillis, (bodyMillis - sliceMillis - maxBodyMillis) / 2)
 
 const changesSpotOf = ({ changed, spots }: Place, other: Place): boolean =>
   (changed ?? spots).some((spot) => other.spots.includes(spot))
