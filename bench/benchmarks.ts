@@ -37,7 +37,7 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     load: () => workloadsOf(import("./applications/orders.ts"))
   },
   transfers: {
-    title: "hot data: transfers in four processes and as functions of a server, beside SQL by hand",
+    title: "transfers among few and many accounts, in four processes and as functions of a server, beside SQL by hand",
     needs: [postgres],
     isApplication: true,
     load: () => workloadsOf(import("./applications/transfers.ts"))

@@ -42,12 +42,20 @@ const far = "1 ms each way, 4 processes"
 export const rows: ReadonlyArray<Row> = [
   inReadme(
     row(
+      ["transactions: 4 processes transfer among 100,000 accounts", "PostgreSQL", rowLocks],
+      "transfers",
+      `Weft on PostgreSQL, ${far}, many accounts`
+    )
+  ),
+  inReadme(
+    row(
       ["transactions: 4 processes transfer between 10 accounts", "PostgreSQL", rowLocks],
       "transfers",
       `Weft on PostgreSQL, ${far}, transactions`
     )
   ),
   inReadme(orders("transactions: orders of 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`)),
+  inReadme(orders("the same with 64 callers instead of 16", "PostgreSQL", `Weft on PostgreSQL, ${far}, 64 callers`)),
   orders("orders, 4 processes that have just started", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
   orders("orders, 4 warm processes", "Redis", `Redis, ${far}, plain, warm`),
   orders("orders, 4 processes that have just started", "Redis", `Redis, ${far}, plain, cold`),

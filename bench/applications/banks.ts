@@ -17,8 +17,13 @@ interface Bank extends Pick<Application<ReadonlyArray<number>, never>, "load" | 
 const weft = async (address: Address, style: Style, count: number): Promise<Bank> => {
   const { accounts, transfer } = await import("./transfersWeft.ts")
   const { onWholeStore, openStoreAt, serverUrl } = await import("../support/store.ts")
+  const [Effect, { chunksOf }] = await Promise.all([import("effect/Effect"), import("effect/Array")])
   const data = {
-    load: () => onWholeStore(address, accounts.setMany(range(count).map((id) => [id, 0]))),
+    load: () =>
+      onWholeStore(
+        address,
+        Effect.forEach(chunksOf(range(count), 2000), (ids) => accounts.setMany(ids.map((id) => [id, 0])))
+      ),
     stored: () => onWholeStore(address, accounts.values())
   }
   if (style === "transactions") {

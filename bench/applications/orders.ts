@@ -1,7 +1,7 @@
-/** TPC-C's new-order and payment by 16 terminals without think time. Every commit is synced. */
+/** TPC-C's new-order and payment by 16 or 64 terminals without think time. Every commit is synced. */
 import { join } from "node:path"
 import type { Subject, Workload } from "../lib.ts"
-import { rateOfApplication } from "../support/application.ts"
+import { type Load, rateOfApplication } from "../support/application.ts"
 import type { Isolation } from "../support/pg.ts"
 import type { Options, WeftSystem } from "../support/systems.ts"
 import type { Choices } from "./ordersChild.ts"
@@ -10,17 +10,21 @@ import { checkConsistency } from "./ordersModel.ts"
 const program = join(import.meta.dirname, "ordersChild.ts")
 const module = join(import.meta.dirname, "ordersServed.ts")
 
-const subject = (name: string, options: Options, processes: number, settings: Choices, warmUps = 1): Subject => ({
+type Extras = Pick<Load<never, never>, "callers" | "warmUpOperations" | "warmUps">
+
+const subject = (name: string, options: Options, processes: number, settings: Choices, extras?: Extras): Subject => ({
   name,
-  run: rateOfApplication(options, { program, processes, settings, warmUps, check: checkConsistency })
+  run: rateOfApplication(options, { program, processes, settings, ...extras, check: checkConsistency })
 })
 
 const sqlite = subject("SQLite by hand", { system: "SQLite" }, 1, {})
 
+const busy = { callers: 64 }
+
 const byHand = (isolation: Isolation) => {
-  const by = (processes: number) =>
-    subject(`${isolation} by hand`, { system: "PostgreSQL", delayMillis: 1 }, processes, { isolation })
-  return { 1: by(1), 4: by(4) }
+  const by = (processes: number, extras?: Extras) =>
+    subject(`${isolation} by hand`, { system: "PostgreSQL", delayMillis: 1 }, processes, { isolation }, extras)
+  return { 1: by(1), 4: by(4), busy: by(4, busy) }
 }
 
 /** With `READ COMMITTED`, a transaction locks each row that it changes, and others wait instead of running again. */
@@ -31,12 +35,21 @@ type Style = NonNullable<Choices["style"]>
 /** Multiples of `READ COMMITTED`, with 4 processes. */
 const goals: Readonly<Record<string, number>> = { "Redis plain": 0.55, "Redis tuned": 1.2, "served functions": 1.5 }
 
-/** A warm process has the data in its cache, has optimized its code, and has found out what pays. A cold one has just started. */
-const warmUpsOfWarm = 5
+/**
+ * A warm process has the data in its cache, has optimized its code, and has found out what pays. A cold one has just
+ * started. SQL by hand runs little code, six times for each order, so its warm-up by time is enough.
+ */
+const warm = { warmUpOperations: 6000 }
 
 const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style, isWarm = false): ReadonlyArray<Workload> => {
   const options = { system, delayMillis: 1, module: style === "functions" ? module : undefined }
-  const ours = subject("Weft", options, processes, { style, isWarm }, isWarm ? warmUpsOfWarm : processes === 1 ? 1 : 2)
+  const ours = subject(
+    "Weft",
+    options,
+    processes,
+    { style, isWarm },
+    isWarm ? warm : { warmUps: processes === 1 ? 1 : 2 }
+  )
   const hasCaches = processes === 4 && style !== "functions"
   const variant = hasCaches ? `${style}, ${isWarm ? "warm" : "cold"}` : style
   const goal = processes === 4 ? goals[`${system} ${style}`] : undefined
@@ -46,6 +59,16 @@ const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style, isWarm 
     ours,
     peer: peer[processes],
     goal: isolation === "READ COMMITTED" ? goal : undefined
+  }))
+}
+
+const withManyCallers = (system: WeftSystem): ReadonlyArray<Workload> => {
+  const ours = subject("Weft", { system, delayMillis: 1 }, 4, { style: "plain", isWarm: true }, { ...warm, ...busy })
+  return Object.entries(peers).map(([isolation, peer]) => ({
+    name: `${system}, 1 ms each way, 4 processes, ${busy.callers} callers, beside ${isolation}`,
+    unit: "perSecond",
+    ours,
+    peer: peer.busy
   }))
 }
 
@@ -63,6 +86,7 @@ export const workloads: ReadonlyArray<Workload> = [
       ...overNetwork(system, 4, style, true)
     ])
   ),
+  ...withManyCallers("Weft on PostgreSQL"),
   ...overNetwork("served", 4, "functions"),
   ...overNetwork("served from PostgreSQL", 4, "functions")
 ]

@@ -1,6 +1,6 @@
 /**
- * Hot data: 16 callers in 4 processes transfer money between 10 accounts. The processes either run the transactions
- * and conflict with each other, or call a function of one server. Every commit is synced.
+ * 16 callers in 4 processes transfer money between 10 hot accounts, or among so many that they hardly ever conflict.
+ * The processes either run the transactions, or call a function of one server. Every commit is synced.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"
@@ -19,24 +19,33 @@ const check = (balances: ReadonlyArray<number>, added: ReadonlyArray<ReadonlyArr
     added.reduce((sums, each) => sums.map((sum, account) => sum + each[account]!))
   )
 
-const measuring = (system: System, style: Style) =>
+const FEW = 10
+const MANY = 100_000
+
+const measuring = (system: System, style: Style, accounts: number) =>
   rateOfApplication(
     { system, delayMillis: 1, module: style === "functions" ? module : undefined },
-    { program, processes: 4, settings: { style }, warmUps: style === "SQL" ? 1 : 2, check }
+    { program, processes: 4, settings: { accounts, style }, warmUpOperations: style === "SQL" ? 0 : 6000, check }
   )
 
-const peer = { name: "READ COMMITTED with FOR UPDATE", run: measuring("PostgreSQL", "SQL") }
+const byHand = (accounts: number) => ({
+  name: "READ COMMITTED with FOR UPDATE",
+  run: measuring("PostgreSQL", "SQL", accounts)
+})
 
-const workload = (system: System, style: Style): Workload => ({
-  name: `${system}, 1 ms each way, 4 processes, ${style}`,
+const peers = { [FEW]: byHand(FEW), [MANY]: byHand(MANY) }
+
+const workload = (system: System, style: Style, accounts: keyof typeof peers = FEW): Workload => ({
+  name: `${system}, 1 ms each way, 4 processes, ${accounts === MANY ? "many accounts" : style}`,
   unit: "perSecond",
-  ours: { name: "Weft", run: measuring(system, style) },
-  peer
+  ours: { name: "Weft", run: measuring(system, style, accounts) },
+  peer: peers[accounts]
 })
 
 export const workloads: ReadonlyArray<Workload> = [
   workload("served", "transactions"),
   workload("served", "functions"),
   workload("Weft on PostgreSQL", "transactions"),
+  workload("Weft on PostgreSQL", "transactions", MANY),
   workload("served from PostgreSQL", "functions")
 ]

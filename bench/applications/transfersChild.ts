@@ -4,17 +4,18 @@ import { childSettings } from "../support/children.ts"
 import type { Address } from "../support/systems.ts"
 import { openBank, type Style } from "./banks.ts"
 
-const ACCOUNTS = 10
-
-const { style, ...address } = childSettings() as Address & { readonly style: Style }
-const bank = await openBank(address, style, ACCOUNTS)
-const added = range(ACCOUNTS).map(() => 0)
+const { accounts, style, ...address } = childSettings() as Address & {
+  readonly accounts: number
+  readonly style: Style
+}
+const bank = await openBank(address, style, accounts)
+const added = range(accounts).map(() => 0)
 
 answerAs({
   ...bank,
   once: async () => {
-    const [from, cents] = [below(ACCOUNTS), 1 + below(100)]
-    const to = (from + 1 + below(ACCOUNTS - 1)) % ACCOUNTS
+    const [from, cents] = [below(accounts), 1 + below(100)]
+    const to = (from + 1 + below(accounts - 1)) % accounts
     await bank.transfer({ from, to, cents })
     added[from]! -= cents
     added[to]! += cents

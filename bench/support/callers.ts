@@ -111,6 +111,19 @@ export const latencyCounts = (millis: ReadonlyArray<number>): Counts => ({
   p99Millis: percentile(millis, 0.99)
 })
 
+/** In the parent: runs the callers of all processes, a second at a time, until they have ended so many operations. */
+export const warmUpByCount = async (
+  processes: ReadonlyArray<(plan: Plan) => Promise<Done>>,
+  operations: number,
+  callers?: number
+): Promise<void> => {
+  for (let left = operations; left > 0;) {
+    const span = { from: now(), until: now() + 1000 }
+    const running = processes.map((run, i) => run({ callers: callersOf(i, processes.length, callers), ...span }))
+    for (const { millis } of await Promise.all(running)) left -= millis.length
+  }
+}
+
 /** In the parent: runs the callers of all processes. Returns operations per second, with the counts of each. */
 export const rateOfCallers = async (
   processes: ReadonlyArray<(plan: Plan) => Promise<Done>>,
