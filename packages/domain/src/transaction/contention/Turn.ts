@@ -157,7 +157,8 @@ export class Turn {
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       // If no commit has ended the turn in the store, a separate call must end it.
-      if (this.isInStore && !hasEnded) yield* Effect.exit(inTime(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
+      if (this.isInStore && !hasEnded)
+        yield* Effect.exit(inTime(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
     })
   }
 
