@@ -113,6 +113,45 @@ it("of many waiters for a semaphore in one process, only the first wait in the s
     })
   ))
 
+/** One process makes requests of these weights at once. Returns the tickets that it reads, and the most permits in use. */
+const spend = Effect.fnUntraced(function* (permits: number, weights: ReadonlyArray<number>) {
+  const server = MemoryBackend.make()
+  const found = { tickets: 0, mostInUse: 0 }
+  const read: Service["read"] = (request) =>
+    Effect.tap(server.read(request), ({ ranges }) =>
+      Effect.sync(() => (found.tickets += ranges.flat().filter(({ key }) => isTicket(key)).length))
+    )
+  const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }))
+  const budget = Coordination.semaphore("a", { permits })
+  let inUse = 0
+  const use = Effect.fnUntraced(function* (weight: number) {
+    found.mostInUse = Math.max(found.mostInUse, (inUse += weight))
+    yield* Effect.sleep(50)
+    inUse -= weight
+  })
+  yield* run(Effect.forEach(weights, (each) => budget.take(each).withLock(use(each)), { concurrency: "unbounded" }))
+  return found
+})
+
+describe("the weights of a semaphore", () => {
+  const times = (count: number, weight: number) => Array.from({ length: count }, () => weight)
+
+  it("cost the same in any unit", async () => {
+    const { tickets } = await simulated(spend(4, times(60, 1)))
+    assert.deepStrictEqual(await simulated(spend(4e6, times(60, 1e6))), { tickets, mostInUse: 4e6 })
+  })
+
+  it("may be much lighter ahead of a request than its own", async () => {
+    const { mostInUse } = await simulated(spend(1000, [500, ...times(20, 1), 480, 1000]))
+    assert.strictEqual(mostInUse, 1000)
+  })
+
+  it("grant a heavy request as soon as it fits beside many light ones", async () => {
+    const { mostInUse } = await simulated(spend(1000, [...times(30, 1), 970]))
+    assert.strictEqual(mostInUse, 1000)
+  })
+})
+
 it("a waiter does not trust the commits behind a gap, which may hide an upgrade", () =>
   simulated(
     Effect.gen(function* () {
