@@ -49,8 +49,10 @@ const count = Effect.fnUntraced(function* (article: number, bodyMillis: number) 
 })
 
 /** The buyer's wallet is in no cache. */
+const charge = (id: number) => Effect.flatMap(wallets.get(id), (money) => wallets.set(id, orZero(money) - 1))
+
 const buy = Tx.fn("buy")(function* ({ bodyMillis, id }: Request) {
-  yield* wallets.set(id, orZero(yield* wallets.get(id)) - 1)
+  yield* charge(id)
   return yield* count(0, bodyMillis)
 })
 
@@ -92,7 +94,8 @@ export const table = {
   "the first free seat": {
     roundTrips: 1.5,
     prepare: (requests) => seats.setMany(Array.makeBy(requests, (seat) => [seat, { isFree: true }])),
-    call: Tx.fn("seat")(function* ({ bodyMillis }: Request) {
+    call: Tx.fn("seat")(function* ({ bodyMillis, id }: Request) {
+      yield* charge(id)
       const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
       yield* think(bodyMillis)
       yield* seats.set(seat!, { isFree: false })
@@ -104,6 +107,7 @@ export const table = {
     call: Tx.fn("append")(function* ({ bodyMillis, id }: Request) {
       const [last = 0] = yield* events.keys({ reverse: true, limit: 1 })
       yield* think(bodyMillis)
+      yield* charge(id)
       yield* events.set(last + 1, id)
       return last
     })

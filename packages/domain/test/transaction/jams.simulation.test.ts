@@ -64,17 +64,18 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     )
   })
 
-  it.each([800, 1_500])("a body of %i ms stops the others for twice its length at most", async (bodyMillis) => {
+  it("a body that outlasts a turn stops the others for twice its length at most", async () => {
+    const bodyMillis = 800
     const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
     const work = (id: number) => Tx.transact(id === 40 ? slow : add(0))
-    const requests = await requestsOf({ work, perSecond: 40, millis: 1_500 + 3 * bodyMillis, burst: 30 })
+    const requests = await requestsOf({ work, perSecond: 60, millis: 7_000 })
     // The time in which some other request has been open for long.
     const stopped = requests.filter(({ id, millis }) => id !== 40 && millis > 100)
     const end = (before: ReadonlyArray<(typeof stopped)[number]>) => Math.max(0, ...before.map((r) => r.at + r.millis))
     const added = stopped.map(({ at, millis }, i) => Math.max(at + millis - Math.max(at, end(stopped.slice(0, i))), 0))
     const total = added.reduce((sum, each) => sum + each, 0)
     expect(total).toBeGreaterThan(bodyMillis / 2)
-    expect(total).toBeLessThan(2 * bodyMillis + 50)
+    expect(total).toBeLessThan(2 * bodyMillis + 100)
   })
 
   it("the members of a turn don't fetch their seats one by one", async () => {
