@@ -165,6 +165,8 @@ export interface ReadCache {
    * wait during a turn, so the cache should keep its cells current, even if that costs traffic.
    */
   readonly expectTurn?: ((reads: ReadRequest) => void) | undefined
+  /** Whether reads that begin together share one call to the store. Optional. A writer's read may then wait for others. */
+  readonly sharesCalls?: (() => boolean) | undefined
   /**
    * Frees the memory of cells and ranges that are unlikely to be read again, such as those of a migration. Optional.
    */

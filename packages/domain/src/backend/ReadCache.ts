@@ -153,6 +153,10 @@ export class ReadCache implements Backend.ReadCache {
     this.interest.expectTurn(channels.filter((channel) => channel !== everything))
   }
 
+  sharesCalls(): boolean {
+    return true
+  }
+
   evict({ keys, ranges }: ReadRequest): void {
     for (const range of ranges) this.ranges.delete(rangeName(range))
     this.cells.evict(keys)

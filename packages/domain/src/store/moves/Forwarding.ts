@@ -254,6 +254,7 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     recentKeys: (from, to, channels, cells) => cache()?.recentKeys?.(from, to, channels, cells) ?? [],
     willHear: (channels) => cache()?.willHear?.(channels) ?? true,
     expectTurn: (reads) => cache()?.expectTurn?.(reads),
+    sharesCalls: () => cache()?.sharesCalls?.() ?? false,
     evict: (used) => cache()?.evict?.(used)
   }
 }

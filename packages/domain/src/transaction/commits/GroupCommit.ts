@@ -69,6 +69,9 @@ const wholeBatches = 256
 const quietIterations = 24
 const slowSyncMillis = 1
 
+/** The most labels in `writingLabels`. With more, it forgets all. */
+const maxLabels = 1024
+
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
@@ -87,6 +90,9 @@ export class GroupCommit {
   private mustBackOff = false
   /** The number of turns whose members still run. Their commits are about to join the queue. */
   gatheringTurns = 0
+  /** The labels whose last transaction has written, and a listener for each response (`reads/ReadsInStep.ts`). */
+  readonly writingLabels = new Set<string | undefined>()
+  onResponse: (() => void) | undefined = undefined
   /** No batch is halved until `stats.batches` has reached this. */
   private halvesFrom = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
@@ -255,6 +261,19 @@ export class GroupCommit {
       pending.observe(wake)
       return Effect.sync(() => pending.unobserve(wake))
     })
+  }
+
+  /** Notes whether a transaction whose body has ended writes. */
+  noteLabel(label: string | undefined, hasWrites: boolean): void {
+    const { writingLabels } = this
+    if (writingLabels.size >= maxLabels) writingLabels.clear()
+    if (hasWrites && label !== undefined) writingLabels.add(label)
+    else writingLabels.delete(label)
+  }
+
+  /** Whether several commits were lately open at once. */
+  get hasCompany(): boolean {
+    return this.calls.company > 1
   }
 
   /** Whether commits wait in the queue. */
@@ -564,6 +583,7 @@ export class GroupCommit {
     // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
     if (this.isRecording) return
     this.isRecording = true
+    this.onResponse?.()
     for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length

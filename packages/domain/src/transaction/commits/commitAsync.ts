@@ -77,6 +77,7 @@ export class AsyncCommitter implements Committer {
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
     const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
+    if (engine.groupCommit!.hasCompany) engine.groupCommit!.noteLabel(transaction.label, writes.length > 0)
     // If another transaction's priority holds this commit back, it does not line up for a turn, in which it could not
     // commit anyway.
     const mustWait = writes.length > 0 && isHeldBack(engine, attempt)

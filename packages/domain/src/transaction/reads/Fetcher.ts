@@ -39,6 +39,7 @@ import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { Fetch } from "./Fetch.ts"
 import { type Holds, isLargeReader } from "./Holds.ts"
+import { ReadsInStep } from "./ReadsInStep.ts"
 
 /** A request takes the reads of further fibers until it has so many keys and ranges. */
 const maxGatheredReads = 10_000
@@ -48,6 +49,7 @@ export class Fetcher {
   private readonly groupCommit: GroupCommit
   private readonly speculativeReads: SpeculativeReads
   private readonly holds: Holds
+  private readonly inStep: ReadsInStep
   /** Requests for speculative rows, by `loadName`. All attempts that miss the same rows wait for one request. */
   private readonly loading = new Map<string, Fetch>()
   /**
@@ -60,6 +62,7 @@ export class Fetcher {
   constructor(engine: ContendedEngine, groupCommit: GroupCommit, holds: Holds) {
     this.engine = engine
     this.holds = holds
+    this.inStep = new ReadsInStep(engine, groupCommit)
     this.groupCommit = groupCommit
     this.speculativeReads = groupCommit.speculativeReads
   }
@@ -142,9 +145,9 @@ export class Fetcher {
   // Reading ----------------------------------------------------------------------------------------------------------
 
   private request({ snapshot, transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
-    transaction.roundTrips++
+    const isFirst = transaction.roundTrips++ === 0
     snapshot.requestMillis = monotonicMillis(this.engine.clock)
-    return this.engine.backend.read(request)
+    return isFirst ? this.inStep.read(transaction, request) : this.engine.backend.read(request)
   }
 
   /**

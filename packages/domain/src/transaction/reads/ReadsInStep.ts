@@ -1,0 +1,137 @@
+/**
+ * Lets the few callers of a busy process share their calls. Each reads, commits, and begins again. Left alone, they
+ * drift apart, until nearly each request is a call of its own, and a call costs far more CPU time than a request in it.
+ *
+ * So a writer's first read waits while enough other requests are open. It goes after the next batch's response,
+ * together with the reads of the callers which that response wakes. From then on these callers are in step. Measured
+ * for transfers among many accounts, with 4 callers in each process: 0.5 calls for each instead of 1.
+ *
+ * These never wait for a commit: a lone read, a reader, a transaction that has met others or commits with the user's
+ * SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a transaction whose label has written last time.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import type { ReadReply, ReadRequest } from "../../backend/Backend.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { GroupCommit } from "../commits/GroupCommit.ts"
+import type { ContendedEngine } from "../contention/Contender.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+
+/** The longest time that a read waits for a commit, in milliseconds. If batches usually take longer, no read waits. */
+export const maxStepMillis = 20
+
+/** The most reads that wait. More are worth a call of their own. */
+const maxWaitingReads = 3
+
+/** A caller that a response has woken comes to its next read within so many iterations of the scheduler. */
+const wakeIterations = 3
+
+/** After a read has waited, so many responses let the callers that they wake catch up with each other. */
+const responsesInStep = 16
+
+export class ReadsInStep {
+  private readonly engine: ContendedEngine
+  private readonly groupCommit: GroupCommit
+  private readonly fork: (work: Effect.Effect<void>) => Fiber.Fiber<void>
+  /** The first reads of writers that are in flight. Each will lead to a commit. */
+  private reading = 0
+  /** Whether one of them has begun in this iteration of the scheduler, so that further reads can share its call. */
+  private isCallOpen = false
+  private waiting = 0
+  /** Ends the wait of the reads. It exists while some wait, or while woken callers may still join them. */
+  private released: Deferred.Deferred<void> | undefined = undefined
+  private timer: Fiber.Fiber<void> | undefined = undefined
+  private isLeaving = false
+  private responsesLeft = 0
+
+  constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
+    this.engine = engine
+    this.groupCommit = groupCommit
+    // These fibers are short, and end waits. So the closing engine must not interrupt them.
+    this.fork = Effect.runForkWith(engine.context)
+    groupCommit.onResponse = () => {
+      if (this.waiting > 0 || this.responsesLeft-- > 0) this.leaveSoon()
+    }
+  }
+
+  /** Sends the first request of a transaction. */
+  read(transaction: RunningTransaction, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    const { backend } = this.engine
+    const read = backend.read(request)
+    // A process with one caller at a time pays nothing.
+    if (!this.isLeaving && !this.groupCommit.hasCompany) return read
+    if (backend.readCache?.sharesCalls?.() !== true || !this.mayWait(transaction, request)) return read
+    const isWriter = this.groupCommit.writingLabels.has(transaction.label)
+    const send = isWriter ? this.counted(read) : read
+    return Effect.suspend(() => {
+      if (!this.isLeaving && !(isWriter && !this.isCallOpen && this.isWorthWaiting(this.waiting + 1))) {
+        if (isWriter) this.release()
+        return send
+      }
+      if (!this.isLeaving) this.responsesLeft = responsesInStep
+      this.waiting++
+      if (this.released === undefined) this.timer = this.fork(this.releaseLater)
+      return Effect.andThen(Deferred.await((this.released ??= Deferred.makeUnsafe())), send)
+    })
+  }
+
+  private mayWait({ contender, options }: RunningTransaction, { keys, ranges }: ReadRequest): boolean {
+    if (contender !== undefined || options.external !== undefined) return false
+    const { hotSpots } = this.engine.line
+    return keys.some((key) => hotSpots.mayBeHot(key)) || ranges.some(({ start }) => hotSpots.mayBeHot(start))
+  }
+
+  /** Whether at least as many requests are open as reads would wait, and at least two. */
+  private isWorthWaiting(reads: number): boolean {
+    const { batchMillis, gatheringTurns, openCount } = this.groupCommit
+    if (reads > maxWaitingReads || batchMillis > maxStepMillis || gatheringTurns > 0) return false
+    return this.reading + openCount >= Math.max(reads, 2)
+  }
+
+  private counted(read: Effect.Effect<ReadReply, StoreError>): Effect.Effect<ReadReply, StoreError> {
+    return Effect.suspend(() => {
+      this.reading++
+      if (!this.isCallOpen) this.fork(this.closeCall)
+      this.isCallOpen = true
+      return Effect.onExitPrimitive(read, () => {
+        this.reading--
+        if (this.waiting > 0) this.fork(this.releaseIfAlone)
+        return undefined
+      })
+    })
+  }
+
+  private readonly closeCall = Effect.map(Effect.yieldNow, () => void (this.isCallOpen = false))
+
+  /** The writer that the reads wait for may read on, or fail, instead of committing. */
+  private readonly releaseIfAlone = Effect.map(Effect.yieldNow, () => {
+    if (!this.isLeaving && !this.isWorthWaiting(this.waiting)) this.release()
+  })
+
+  private readonly releaseLater = Effect.map(Effect.sleep(maxStepMillis), () => {
+    this.timer = undefined
+    this.release()
+  })
+
+  private leaveSoon(): void {
+    if (this.isLeaving) return
+    this.isLeaving = true
+    this.released ??= Deferred.makeUnsafe()
+    this.fork(this.leave)
+  }
+
+  private readonly leave = Effect.map(Effect.replicateEffect(Effect.yieldNow, wakeIterations), () => {
+    this.isLeaving = false
+    this.release()
+  })
+
+  private release(): void {
+    const { released, timer } = this
+    if (released === undefined || this.isLeaving) return
+    this.released = this.timer = undefined
+    this.waiting = 0
+    timer?.interruptUnsafe()
+    Deferred.doneUnsafe(released, Effect.void)
+  }
+}
