@@ -583,12 +583,12 @@ export class GroupCommit {
     // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
     if (this.isRecording) return
     this.isRecording = true
-    this.onResponse?.()
     for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
       this.recordOutcomes(batch.commits, batch.answers)
       removeFirst(this.inFlight)
+      this.onResponse?.()
       this.notifyAll(batch.commits)
     }
     this.isRecording = false

@@ -51,7 +51,8 @@ export class ReadsInStep {
     // These fibers are short, and end waits. So the closing engine must not interrupt them.
     this.fork = Effect.runForkWith(engine.context)
     groupCommit.onResponse = () => {
-      if (this.waiting > 0 || this.responsesLeft-- > 0) this.leaveSoon()
+      // If no read waits, and enough requests are still open, the woken writers wait for these instead.
+      if (this.waiting > 0 || (this.responsesLeft-- > 0 && !this.isWorthWaiting(1))) this.leaveSoon()
     }
   }
 
