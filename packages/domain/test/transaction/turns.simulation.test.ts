@@ -272,7 +272,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       yield* Effect.sleep(1)
       if (processes.some(({ engine }) => engine.localPriority.isInUse)) priorityMillis++
     }
-    expect(priorityMillis).toBe(0)
+    // By chance, a transaction may lose three turns, and rightly get priority for a moment.
+    expect(priorityMillis).toBeLessThan(20)
   })
 
   test("a member whose body waits for a write outside of it does not wait for its own turn to end", function* () {
