@@ -1,7 +1,6 @@
 /**
- * Reads the entries of maps and sets for `weft query`. It uses the same scan as an export, but returns JSON instead of
- * text. An export writes a value as raw bytes if its JSON would not import to the same bytes. This file skips that
- * check, so all values come as JSON.
+ * Reads the entries of maps and sets for `weft query`. It uses the same scan as an export, but converts only what the
+ * caller asks for.
  */
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -39,11 +38,13 @@ export interface StoredSchema {
 
 /** An entry that has not expired. The element of a set is its key. */
 export interface Entry {
-  readonly key: Schema.Json
+  readonly key: () => Schema.Json
   /** The number of the Schema that the value was written under. That of the current one for a set. */
   readonly schema: number
-  /** Returns the value as `JsonCodec` writes it, with its secrets. Throws if the value can't be decoded. */
-  readonly value: () => Schema.Json
+  /** Returns the value as the stored Schema decodes it, with its secrets. Throws if it can't be decoded. */
+  readonly decode: () => unknown
+  /** Converts the result of `decode` as `JsonCodec` does. */
+  readonly toJson: (decoded: unknown) => Schema.Json
 }
 
 /** Some entries of a collection, in the order of their keys. */
@@ -83,13 +84,14 @@ export const describe = (
 
 const keyToJson = Schema.encodeUnknownSync(PartJson)
 
-/** Returns a function that converts the stored values of one Schema. */
+/** Returns the functions that convert the stored values of one Schema. */
 const readerOf = (shape: Shape) => {
   const { schema } = restoreSchema(shape, "bounded")
   const codec = codecOf(schema)
   const toJson = Schema.encodeUnknownSync(JsonCodec.of(schema))
-  return ({ bytes }: Value, cell: string): Schema.Json =>
-    toJson(codec.decode(new Value(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes), cell))
+  const decode = ({ bytes }: Value, cell: string): unknown =>
+    codec.decode(new Value(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes), cell)
+  return { decode, toJson }
 }
 
 /** Returns a function that turns the lines of one collection into a batch. */
@@ -106,13 +108,19 @@ const batcherOf = ({ base, description, stored }: Source) => {
     return readers.get(number)!
   }
   const ofSet = ({ value }: Line): Entry => ({
-    key: keyToJson(value),
+    key: () => keyToJson(value),
     schema: schemas.at(-1)!.number,
-    value: () => null
+    decode: () => null,
+    toJson: () => null
   })
   const ofMap = ({ key, value }: Line): Entry => {
     const schema = schemaNumberOf((value as Value).bytes)
-    return { key: keyToJson(key), schema, value: () => readerFor(schema)(value, base.items + encodePart(key)) }
+    return {
+      key: () => keyToJson(key),
+      schema,
+      decode: () => readerFor(schema).decode(value, base.items + encodePart(key)),
+      toJson: (decoded) => readerFor(schema).toJson(decoded)
+    }
   }
   return (lines: ReadonlyArray<Line>): Batch => ({
     name: base.name,

@@ -2,42 +2,20 @@
  * Describes the SQL table that `weft query` makes of a map or a set: its columns, and the row for each entry. Pure.
  *
  * The table has the columns of all Schemas that may still have entries. So an entry with an older Schema keeps all its
- * fields. A *retired* Schema has no entries any more. A `Member` is one of the types that a value can have
- * (`members.ts`).
+ * fields. A retired Schema has no entries any more.
  */
 import type * as Schema from "effect/Schema"
-import { redactor } from "@weft/domain/core/values/Secrets"
-import type { ShapeOf } from "@weft/domain/core/values/Shape"
+import { hasSecretAt, redactor } from "@weft/domain/core/values/Secrets"
 import type * as Entries from "@weft/domain/internal/Entries"
 import { hidden, type Plain } from "./cells.ts"
-import { commonType, type Member, type Type } from "./members.ts"
-import { distinctNames, freeName } from "./names.ts"
+import { fieldsOf, type Member, membersAt, withoutNull } from "./members.ts"
+import { type Field, fieldsFor, withDistinctNames } from "./SqlType.ts"
 import { ValueReader } from "./ValueReader.ts"
 
-/** Which part of an entry a column shows. If the key is a tuple, `index` is the position within it. */
-type Origin =
-  | { readonly from: "key"; readonly index: number | undefined }
-  | { readonly from: "field"; readonly field: string }
-  | { readonly from: "value" | "schema" }
-
-export type Column = Origin & {
-  readonly name: string
-  readonly type: Type
-  /** Whether the column shows masks in place of its values, because they are `Redacted` and `--reveal` is not given. */
-  readonly isHidden: boolean
-}
-
-/** A struct with more fields than this goes into one JSON column, because SQLite allows only 2,000 columns. */
-const maxFields = 1000
-
-/**
- * Returns the field names if all these members are structs, or else `undefined`. A `Schema.Record` does not count as a
- * struct, because it has no fixed fields.
- */
-const fieldsOf = (members: ReadonlyArray<Member>): ReadonlyArray<string> | undefined => {
-  if (!members.every(({ shape }) => shape.t === "struct" && shape.index.length === 0)) return undefined
-  const fields = new Set(members.flatMap(({ shape }) => Object.keys((shape as ShapeOf<"struct">).fields)))
-  return fields.size > 0 && fields.size <= maxFields ? [...fields] : undefined
+export interface Column extends Field {
+  readonly from: "key" | "field" | "value" | "schema" | "partition"
+  /** The position within a key that is a tuple. */
+  readonly index?: number | undefined
 }
 
 /** Returns the number of parts of a key if it is always a tuple without a rest element, or else `undefined`. */
@@ -48,14 +26,10 @@ const lengthOf = (members: ReadonlyArray<Member>): number | undefined => {
   return lengths.length === 0 || lengths.includes(0) ? undefined : Math.max(...lengths)
 }
 
-/** How the values of one Schema are read. */
-interface Values {
-  readonly isRetired: boolean
-  readonly reader: ValueReader
-  readonly fields: ReadonlyArray<string> | undefined
+export interface Options {
+  readonly reveal: boolean
+  readonly isPartitioned: boolean
 }
-
-type Redact = (json: Schema.Json) => Schema.Json
 
 export class Table {
   readonly name: string
@@ -63,97 +37,90 @@ export class Table {
   readonly collection: string
   readonly schemas: ReadonlyArray<Entries.StoredSchema>
   readonly columns: ReadonlyArray<Column>
-  readonly redactKey: Redact
-  private readonly redactValue: Redact
+  readonly redactKey: (json: Schema.Json) => Schema.Json
+  private readonly redactValue: (json: Schema.Json) => Schema.Json
   private readonly reveal: boolean
-  private readonly keys: ValueReader
-  /** By the number of the Schema, the current one first. Empty for a set. */
-  private readonly values: ReadonlyMap<number, Values>
 
-  constructor(name: string, collection: string, schemas: ReadonlyArray<Entries.StoredSchema>, reveal: boolean) {
+  constructor(name: string, collection: string, schemas: ReadonlyArray<Entries.StoredSchema>, options: Options) {
     this.name = name
     this.collection = collection
     this.schemas = schemas
-    this.reveal = reveal
+    this.reveal = options.reveal
     // If a field is `Redacted` in any of the Schemas, it is hidden in the entries of all Schemas.
-    this.redactKey = reveal ? (json) => json : redactor(schemas.map(({ key }) => key))
-    this.redactValue = reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
-    this.keys = ValueReader.of(schemas.at(-1)!.key)
-    this.values = new Map(
-      schemas.toReversed().flatMap(({ isRetired, number, value }) => {
-        const reader = value && ValueReader.of(value)
-        return reader === undefined ? [] : [[number, { isRetired, reader, fields: fieldsOf(reader.members) }] as const]
-      })
-    )
-    this.columns = this.makeColumns()
+    this.redactKey = this.reveal ? (json) => json : redactor(schemas.map(({ key }) => key))
+    this.redactValue = this.reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
+    const number = (from: Column["from"]): ReadonlyArray<Column> => [
+      { from, name: `_${from}`, source: undefined, type: { is: "integer" }, kinds: undefined, isDirect: true }
+    ]
+    this.columns = withDistinctNames([
+      ...this.keyColumns(),
+      ...this.valueColumns(),
+      ...(schemas.filter(({ isRetired, value }) => value && !isRetired).length > 1 ? number("schema") : []),
+      ...(options.isPartitioned ? number("partition") : [])
+    ])
+  }
+
+  private membersOf(shape: Entries.StoredSchema["value"], isRetired = false): ReadonlyArray<Member> {
+    return shape === undefined ? [] : withoutNull(ValueReader.of(shape, { isRetired, reveal: this.reveal }).members)
+  }
+
+  private keyColumns(): ReadonlyArray<Column> {
+    const members = this.membersOf(this.schemas.at(-1)!.key)
+    const length = lengthOf(members)
+    return (length === undefined ? [undefined] : [...Array(length).keys()]).flatMap((index) => {
+      const own = index === undefined ? members : membersAt(String(index), members)
+      const fields = fieldsFor(index === undefined ? "key" : `key${index + 1}`, undefined, own)
+      return fields.map((field): Column => ({ ...field, from: "key", index }))
+    })
+  }
+
+  private valueColumns(): ReadonlyArray<Column> {
+    const all = this.schemas.toReversed().map(({ isRetired, value }) => this.membersOf(value, isRetired))
+    const inUse = this.schemas.toReversed().flatMap(({ isRetired, value }, i) => (value && !isRetired ? [all[i]!] : []))
+    const structs = all.flat().filter(({ shape }) => shape.t === "struct")
+    const others = all.filter((members) => fieldsOf(members) === undefined).flat()
+    const fields = [...new Set(inUse.flatMap((members) => fieldsOf(members) ?? []))]
+    const columnOf = (field: Field): Column => {
+      const path = field.source === undefined ? [] : [field.source]
+      // Only `redactor` finds each secret, and it works on JSON.
+      const hasSecret = !this.reveal && this.schemas.some(({ value }) => value && hasSecretAt(value, path))
+      return { ...field, from: path.length > 0 ? "field" : "value", isDirect: field.isDirect && !hasSecret }
+    }
+    return [
+      ...fields.flatMap((field) => fieldsFor(field, field, membersAt(field, structs))),
+      ...(inUse.some((members) => fieldsOf(members) === undefined) ? fieldsFor("value", undefined, others) : [])
+    ].map(columnOf)
   }
 
   /**
-   * The columns of fields get their names first. If a field is called `key`, `value` or `_schema`, the column that
-   * usually has this name gets another one.
+   * Returns a function that gives the values of `columns` for an entry of this Schema. That function throws if the entry
+   * can't be decoded. It makes the entry's JSON only if a column is not direct, because JSON costs several times more.
    */
-  private makeColumns(): ReadonlyArray<Column> {
-    const inUse = [...this.values.values()].filter(({ isRetired }) => !isRetired)
-    const fields = [...new Set(inUse.flatMap((values) => values.fields ?? []))]
-    const names = distinctNames(fields)
-    const whole = ({ fields, reader }: Values) => (fields === undefined ? reader.members : [])
-    const schema: Column = { from: "schema", name: freeName("_schema", names), type: "integer", isHidden: false }
-    return [
-      ...this.keyColumns(names),
-      ...fields.map((field, i) =>
-        this.valueColumn({ from: "field", field }, names[i]!, ({ reader }) =>
-          reader.membersAt(field, structsOf(reader))
-        )
-      ),
-      ...(inUse.some((values) => values.fields === undefined)
-        ? [this.valueColumn({ from: "value" }, freeName("value", names), whole)]
-        : []),
-      ...(inUse.length > 1 ? [schema] : [])
-    ]
-  }
-
-  private keyColumns(taken: ReadonlyArray<string>): ReadonlyArray<Column> {
-    const { members } = this.keys
-    const length = lengthOf(members)
-    return (length === undefined ? [undefined] : [...Array(length).keys()]).map((index) => {
-      const own = index === undefined ? members : this.keys.membersAt(String(index), members)
-      const name = freeName(index === undefined ? "key" : `key${index + 1}`, taken)
-      return { from: "key", index, name, type: commonType(own), isHidden: this.hides(own) }
-    })
-  }
-
-  private valueColumn(origin: Origin, name: string, membersIn: (values: Values) => ReadonlyArray<Member>): Column {
-    const all = [...this.values.values()]
-    const type = commonType(all.filter(({ isRetired }) => !isRetired).flatMap(membersIn))
-    return { ...origin, name, type, isHidden: this.hides(all.flatMap(membersIn)) }
-  }
-
-  private hides(members: ReadonlyArray<Member>): boolean {
-    return !this.reveal && members.some(({ isSecret }) => isSecret)
-  }
-
-  /** Returns a value for each column. Throws if the entry can't be decoded. */
-  rowOf(entry: Entries.Entry): ReadonlyArray<Plain> {
-    const key = this.keys.read(this.redactKey(entry.key))
-    const json = entry.value()
-    const values = this.values.get(entry.schema)
-    if (values?.isRetired === true) throw new TypeError("its Schema is retired, and should have no entries")
-    const value = values?.reader.read(this.redactValue(json)) ?? null
-    return this.columns.map((column): Plain => {
-      switch (column.from) {
-        case "key":
-          return column.index !== undefined && Array.isArray(key) ? (key[column.index] ?? null) : key
-        case "field":
-          if (values!.fields === undefined) return null
-          return value instanceof Map ? (value.get(column.field) ?? null) : value === hidden ? hidden : null
-        case "value":
-          return values!.fields === undefined ? value : null
-        case "schema":
-          return entry.schema
-      }
-    })
+  rowsOf(columns: ReadonlyArray<Column>, schema: Entries.StoredSchema, partition: number) {
+    const keys = ValueReader.of(this.schemas.at(-1)!.key)
+    const values = schema.value && ValueReader.of(schema.value)
+    const isStruct = values !== undefined && fieldsOf(withoutNull(values.members)) !== undefined
+    const own = columns.filter(({ from }) => from === (isStruct ? "field" : "value"))
+    const isDirect = values !== undefined && withoutNull(values.members).every((member) => member.isDirect)
+    const [direct, others] = [true, false].map((wanted) => own.filter((each) => (isDirect && each.isDirect) === wanted))
+    const [directFields, otherFields] = [direct!, others!].map((some) =>
+      isStruct ? some.map(({ source }) => source!) : undefined
+    )
+    const hasKey = columns.some(({ from }) => from === "key")
+    return (entry: Entries.Entry): ReadonlyArray<Plain> => {
+      if (schema.isRetired) throw new TypeError("its Schema is retired, and should have no entries")
+      const key = hasKey ? keys.read(this.redactKey(entry.key())) : null
+      const decoded = entry.decode()
+      const fast = direct!.length > 0 ? values!.read(decoded, directFields) : null
+      const slow =
+        values && others!.length > 0 ? values.read(this.redactValue(entry.toJson(decoded)), otherFields) : null
+      return columns.map(({ from, index, isDirect: isFast, source }): Plain => {
+        if (from === "key") return index !== undefined && Array.isArray(key) ? (key[index] ?? null) : key
+        if (from === "schema" || from === "partition") return from === "schema" ? schema.number : partition
+        const value = isDirect && isFast ? fast : slow
+        if (from === "value") return isStruct ? null : value
+        return !isStruct ? null : value instanceof Map ? (value.get(source) ?? null) : value === hidden ? hidden : null
+      })
+    }
   }
 }
-
-const structsOf = ({ members }: ValueReader): ReadonlyArray<Member> =>
-  members.filter(({ shape }) => shape.t === "struct")

@@ -1,76 +1,159 @@
-/** Writes the entries of a map or a set into its table, and counts what the reader of a result must know about them. */
-import type { StatementSync } from "node:sqlite"
-import * as Result from "effect/Result"
-import type * as Entries from "@weft/domain/internal/Entries"
-import { type Cell, cellOf, isOdd, type Oddity, type Plain } from "./cells.ts"
+/**
+ * Writes the entries of a map or a set into DuckDB, and counts what the reader of a result must know about them.
+ *
+ * The digits of a decimal are known only after the last entry. So decimals and nested values are stored as text, and the
+ * table that a query sees is a view, which casts them.
+ */
+import type * as DuckDb from "@duckdb/node-api"
+import * as BigDecimal from "effect/BigDecimal"
+import { digitsOf, hidden, jsonText, type Plain } from "./cells.ts"
+import type { Database } from "./duckdb.ts"
 import { quoted } from "./names.ts"
-import { convertsText, createTable, type Database, messageOf } from "./sqlite.ts"
+import { type Digits, type Field, isShown, kindOf, maxDigits, sqlOf, type SqlType } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 
-/** An entry that can't be decoded. `key` is JSON, without secrets. `reason` may quote the entry. */
-export interface Undecodable {
-  readonly key: string
-  readonly reason: string
-}
+/**
+ * - `long`: a number in a column that needs more digits than `DECIMAL` has.
+ * - `unfit`: a value that lacks the type of its column, such as a date in the application's own format.
+ * - `hidden`: a `Redacted` value within a column.
+ * - `bare`: a number or a string in place of an object or an array of JSON.
+ */
+export type Oddity = "long" | "unfit" | "hidden" | "bare"
 
 const increment = <K>(counts: Map<K, number>, key: K): void => void counts.set(key, (counts.get(key) ?? 0) + 1)
 
+/** The kind of value that each type takes, unless that has the name of the type. */
+const kinds: Partial<Record<SqlType["is"], string>> = { integer: "number", real: "number", map: "struct" }
+
+const isStoredAsText = (type: SqlType): boolean => "whole" in type || "of" in type || "fields" in type
+
+const ownOf = ({ kinds }: Field, value: Plain): Plain =>
+  kinds === undefined || value === hidden || kinds.includes(kindOf(value)) ? value : null
+
+/** DuckDB works on this many rows at once. */
+const rowsInVector = 2048
+
 export class TableCopy {
   readonly table: Table
+  readonly columns: ReadonlyArray<Column>
   /** How many entries each Schema has, by its number. */
   readonly entries = new Map<number, number>()
   /** How many odd values each column has, at any depth. */
   readonly oddities: ReadonlyMap<Column, Map<Oddity, number>>
+  /** About the most bytes that DuckDB must hold to work on these rows. */
+  vectorBytes = 0
+  private rows = 0
+  private bytes = 0
+  private column: Column | undefined
   private readonly database: Database
-  private readonly reports: ReadonlyArray<(oddity: Oddity) => void>
-  private readonly untyped = new Set<Column>()
-  private readonly insert: StatementSync
+  private appender!: DuckDb.DuckDBAppender
 
-  /** Makes the table. All methods throw the errors of SQLite. */
-  constructor(database: Database, table: Table) {
-    this.table = table
+  constructor(database: Database, table: Table, columns: ReadonlyArray<Column>) {
     this.database = database
-    this.oddities = new Map(table.columns.map((column) => [column, new Map()]))
-    this.reports = Array.from(this.oddities.values(), (counts) => (oddity: Oddity) => increment(counts, oddity))
-    this.create()
-    this.insert = database.prepare(`INSERT INTO ${quoted(table.name)} VALUES (${table.columns.map(() => "?").join()})`)
+    this.table = table
+    this.columns = columns.filter(isShown)
+    this.oddities = new Map(this.columns.map((column) => [column, new Map()]))
   }
 
-  /** The entries come in the order of their keys, so the index for joins costs little. */
-  private create(): void {
-    const { columns, name } = this.table
-    const key = columns.filter(({ from }) => from === "key").map((column) => quoted(column.name))
-    this.database.exec(createTable(this.table, this.untyped))
-    this.database.exec(`CREATE INDEX ${quoted(`${name} by key`)} ON ${quoted(name)} (${key.join()})`)
+  /** All methods throw the errors of DuckDB. */
+  async begin(): Promise<void> {
+    const { connection } = this.database
+    const declared = this.columns.map(({ type }, i) => `c${i} ${isStoredAsText(type) ? "VARCHAR" : sqlOf(type)}`)
+    await connection.run(`CREATE TABLE stored.${quoted(this.table.name)} (${declared.join() || "_ BOOLEAN"})`)
+    this.appender = await connection.createAppender(this.table.name, "stored")
   }
 
-  /** Stops at the first entry that can't be decoded, and returns it. */
-  add(entries: ReadonlyArray<Entries.Entry>): Undecodable | undefined {
-    for (const entry of entries) {
-      const row = Result.try({ try: () => this.table.rowOf(entry), catch: messageOf })
-      if (Result.isFailure(row)) return { key: JSON.stringify(this.table.redactKey(entry.key)), reason: row.failure }
-      this.insert.run(...row.success.map((value, i) => this.cellOf(value, i)))
-      increment(this.entries, entry.schema)
+  add(schema: number, row: ReadonlyArray<Plain>): void {
+    if (this.rows++ % rowsInVector === 0) this.bytes = 0
+    for (let i = 0; i < row.length; i++) {
+      const column = (this.column = this.columns[i]!)
+      this.append(column.type, this.fitting(column.type, ownOf(column, row[i]!)))
     }
-    return undefined
+    if (row.length === 0) this.appender.appendNull()
+    this.appender.endRow()
+    this.vectorBytes = Math.max(this.vectorBytes, this.bytes)
+    increment(this.entries, schema)
   }
 
-  private cellOf(value: Plain, index: number): Cell {
-    const column = this.table.columns[index]!
-    const isLong = isOdd(value) && value.oddity === "long"
-    if (isLong && convertsText(column) && !this.untyped.has(column)) this.removeType(column)
-    // Without a type of the column, a whole number would stay a double, and be joined to a text as "5.0".
-    if (column.type === "any" && Number.isSafeInteger(value)) return BigInt(value as number)
-    return cellOf(value, this.reports[index]!)
+  flush(): void {
+    this.appender.flushSync()
   }
 
-  /** SQLite would round the text of a long number in a numeric column. It can change a type only by copying the table. */
-  private removeType(column: Column): void {
-    const { name } = this.table
-    const before = quoted(`${name} before the change`)
-    this.untyped.add(column)
-    this.database.exec(`DROP INDEX ${quoted(`${name} by key`)}; ALTER TABLE ${quoted(name)} RENAME TO ${before}`)
-    this.create()
-    this.database.exec(`INSERT INTO ${quoted(name)} SELECT * FROM ${before}; DROP TABLE ${before}`)
+  /** Makes the view. A table needs a column, so one without any gets `_`. */
+  async finish(): Promise<void> {
+    this.appender.closeSync()
+    const casts = this.columns.map(
+      ({ name, type }, i) =>
+        `c${i}${"of" in type || "fields" in type ? "::JSON" : ""}::${sqlOf(type, quoted)} AS ${quoted(name)}`
+    )
+    const name = quoted(this.table.name)
+    await this.database.connection.run(`CREATE VIEW main.${name} AS SELECT ${casts.join() || "_"} FROM stored.${name}`)
+  }
+
+  private report(oddity: Oddity): null {
+    increment(this.oddities.get(this.column!)!, oddity)
+    return null
+  }
+
+  /** Returns NULL for a value that a type does not take. */
+  private fitting(type: SqlType, value: Plain): Plain {
+    if (value === null) return null
+    const kind = kindOf(value)
+    if (type.is === "any")
+      return (kind === "struct" || kind === "list" || value === hidden || this.report("bare"), value)
+    if (value === hidden || type.is === "hidden") return this.report("hidden")
+    if ("fields" in type && type.fields[0]!.source === undefined) return value
+    const isWhole = kind === "bigint" || Number.isSafeInteger(value)
+    if ("whole" in type) return isWhole || kind === "decimal" ? value : this.report("unfit")
+    const isValid = type.is === "integer" ? isWhole : type.is !== "date" || !Number.isNaN(Number(value))
+    return kind === (kinds[type.is] ?? type.is) && isValid ? value : this.report("unfit")
+  }
+
+  private append(type: SqlType, value: Plain): void {
+    const { appender } = this
+    if (value === null) return appender.appendNull()
+    if (type.is === "boolean") return appender.appendBoolean(value as boolean)
+    if (type.is === "integer") return appender.appendBigInt(BigInt(value as number))
+    if (type.is === "real") return appender.appendDouble(value as number)
+    // `appendTimestampTZ` keeps memory for each value. The session is in UTC, so this gives the same time.
+    if (type.is === "date")
+      return appender.appendTimestamp(this.database.driver.timestampValue(BigInt((value as Date).getTime()) * 1000n))
+    const isNested = type.is !== "text" && type.is !== "bytes"
+    const long = "whole" in type ? this.digitsOf(type, value) : isNested ? this.jsonOf(type, value) : value
+    this.bytes += Buffer.byteLength(long as string | Uint8Array)
+    return typeof long === "string" ? appender.appendVarchar(long) : appender.appendBlob(long as Uint8Array)
+  }
+
+  private digitsOf(most: Digits, value: Plain): string {
+    const text = BigDecimal.isBigDecimal(value) ? digitsOf(value) : String(value as bigint)
+    const [whole, fraction = ""] = text.replace(/^-?0?/, "").split(".")
+    // Some integers of 19 digits fit into a `BIGINT`, too.
+    const isSmall = typeof value === "bigint" && most.is === "bigint" && BigInt.asIntN(64, value) === value
+    most.whole = Math.max(most.whole, isSmall ? 0 : whole!.length)
+    most.scale = Math.max(most.scale, fraction.length)
+    if (most.whole + most.scale > maxDigits) this.report("long")
+    return text
+  }
+
+  /** Returns the JSON that DuckDB casts to `type`. */
+  private jsonOf(type: SqlType, value: Plain): string {
+    const below = (inner: SqlType, part: Plain) => this.jsonOf(inner, this.fitting(inner, part))
+    const entry = (name: string, inner: SqlType, part: Plain) =>
+      `${JSON.stringify(name.toWellFormed())}:${below(inner, part)}`
+    if (value === null) return "null"
+    if ("whole" in type) return `"${this.digitsOf(type, value)}"`
+    if (type.is === "bytes")
+      return `"${Buffer.from(value as Uint8Array)
+        .toString("hex")
+        .replace(/../g, "\\\\x$&")}"`
+    if (type.is === "list") return `[${(value as ReadonlyArray<Plain>).map((part) => below(type.of, part))}]`
+    const map = value as ReadonlyMap<string, Plain>
+    if (type.is === "map") return `{${Array.from(map, ([name, part]) => entry(name, type.of, part))}}`
+    if (type.is !== "struct") return jsonText(value, () => this.report("hidden"))
+    const entries = type.fields.flatMap((field) => {
+      const part = ownOf(field, field.source === undefined ? value : (map.get(field.source) ?? null))
+      return isShown(field) ? entry(field.name, field.type, part) : (this.report("hidden") ?? [])
+    })
+    return `{${entries}}`
   }
 }

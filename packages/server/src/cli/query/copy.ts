@@ -1,123 +1,123 @@
-/** Finds the maps and sets of a store, and copies some of them into SQLite. */
+/** Copies maps and sets into DuckDB, and from there into files. */
+import { join } from "node:path"
 import * as Effect from "effect/Effect"
-import * as FileSystem from "effect/FileSystem"
-import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
+import { Store } from "@weft/domain"
 import * as Entries from "@weft/domain/internal/Entries"
-import { readable } from "../collections.ts"
 import { refuse } from "../common.ts"
 import { progress } from "../progress.ts"
-import { tableNames } from "./names.ts"
-import type { Catalog } from "./plan.ts"
-import { type Database, messageOf, open } from "./sqlite.ts"
-import { Table } from "./Table.ts"
+import { type Catalog, shapesOf } from "./catalog.ts"
+import { attempt, type Database, defaultMegabytes, messageOf } from "./duckdb.ts"
+import { quoted } from "./names.ts"
+import type { Use } from "./plan.ts"
+import type { Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
 
-export interface StoreCatalog extends Catalog {
-  /** About how many entries each table has, by the name of its collection. */
-  readonly sizes: ReadonlyMap<string, number>
-  /** The maps and sets among `others`. */
-  readonly unreadable: ReadonlyArray<string>
+/** Runs a step that writes to the copy. */
+const writing = <A>(database: Database, step: () => Promise<A>) =>
+  Effect.catch(attempt(database, step), (why) =>
+    refuse(
+      `The copy could not be written: ${why}\nThe store is unchanged. If the disk is full, set TMPDIR or --to to another one. If memory is short, raise --memory.`
+    )
+  )
+
+/** Returns the table's Schema for each number of a store. `undefined` if a deploy or a drop has come in between. */
+const schemasIn = (table: Table, stored: ReadonlyArray<Entries.StoredSchema>) => {
+  const pairs = stored.map((schema) => {
+    const same = table.schemas.filter(
+      (own) => shapesOf(own) === shapesOf(schema) && (schema.isRetired || !own.isRetired)
+    )
+    return [schema.number, same.find(({ number }) => number === schema.number) ?? same[0]] as const
+  })
+  return pairs.length > 0 && pairs.every(([, own]) => own !== undefined) ? new Map(pairs) : undefined
 }
 
-const hasTable = (kind: string): boolean => kind === "DMap" || kind === "DSet"
-
-/** Reads the Schemas of all maps and sets that this client may read. */
-export const readCatalog = Effect.fnUntraced(function* (reveal: boolean) {
-  const all = yield* readable
-  const names = all.filter(({ kind }) => hasTable(kind)).map(({ name }) => name)
-  const described = yield* Effect.forEach(names, Entries.describe, { concurrency: 64 })
-  const others = new Map<string, string>()
-  const unreadable: Array<string> = []
-  for (const entry of all.filter(({ kind }) => !hasTable(kind))) {
-    const kind = entry.kind === "unreadable" ? entry.storedKind : entry.kind
-    if (entry.kind === "unreadable" && (hasTable(kind) || kind === "")) {
-      others.set(entry.name, `can be read only by its applications: ${entry.reason}`)
-      unreadable.push(entry.name)
-    } else others.set(entry.name, `is a ${kind}, and only maps and sets are tables`)
+/** Returns a function that adds the entries of one store to a copy. It returns why there is no result, if there is none. */
+const adderOf = (copy: TableCopy, stored: ReadonlyArray<Entries.StoredSchema>, partition: number, reveal: boolean) => {
+  const { columns, table } = copy
+  const schemas = schemasIn(table, stored)
+  const readers = new Map([...(schemas ?? [])].map(([number, own]) => [number, table.rowsOf(columns, own!, partition)]))
+  return (entries: ReadonlyArray<Entries.Entry>): string | undefined => {
+    if (schemas === undefined)
+      return `${table.collection} was dropped, or got a new Schema, a moment ago. Run the query again.`
+    for (const entry of entries) {
+      let row
+      try {
+        // Without a Schema, `decode` throws.
+        row = readers.get(entry.schema)?.(entry) ?? (entry.decode() as never)
+      } catch (error) {
+        // The reason may quote a secret.
+        const why = reveal ? `: ${messageOf(error)}` : " (--reveal says why)"
+        return `The entry ${JSON.stringify(table.redactKey(entry.key()))} of ${table.collection} can't be decoded${why}. A result would lack it, so there is none. Overwrite or delete the entry.`
+      }
+      copy.add(schemas.get(entry.schema)!.number, row)
+    }
+    return undefined
   }
-  // A map that was dropped a moment ago has no Schema.
-  const tables = tableNames(names).flatMap((name, i) =>
-    described[i]!.schemas.length === 0 ? [] : [new Table(name, names[i]!, described[i]!.schemas, reveal)]
-  )
-  const sizes = new Map(names.map((name, i) => [name, described[i]!.size]))
-  return { tables, others, sizes, unreadable } satisfies StoreCatalog
-})
+}
 
-/** Runs a step that writes to the copy. */
-const writing = <A>(step: () => A) =>
-  Effect.catch(Effect.try({ try: step, catch: messageOf }), (why) =>
-    refuse(
-      `The copy could not be written: ${why}. The store is unchanged. If the disk is full, set SQLITE_TMPDIR or --to to another one.`
-    )
-  )
+/** A query holds the rows that it works on several times: as they are stored, cast, and in its result. */
+const copiesOfVector = 6
 
-/** Copies the entries of tables at one version of the store. Needs memory for about a thousand entries. */
+/** Copies the entries of tables, at one version of each store. Needs memory for about a thousand entries. */
 export const copy = Effect.fnUntraced(function* (
   database: Database,
-  { sizes }: StoreCatalog,
-  tables: ReadonlyArray<Table>,
-  reveal: boolean
+  { sources }: Catalog,
+  uses: ReadonlyArray<Use>,
+  { megabytes, reveal }: { readonly megabytes: number | undefined; readonly reveal: boolean }
 ) {
-  const total = tables.reduce((sum, { collection }) => sum + sizes.get(collection)!, 0)
-  const count = yield* progress("entries", total)
-  const copies = new Map<string, TableCopy>()
-  const add = Effect.fnUntraced(function* ({ entries, name, schemas }: Entries.Batch) {
-    const planned = tables.find(({ collection }) => collection === name)!
-    if (schemas.length === 0) return yield* refuse(`${name} was dropped a moment ago. The query has no result.`)
-    // A deploy may have added a Schema since the catalog was read. So make the table anew from the Schemas of the
-    // batch, which are those at the version that is copied.
-    if (!copies.has(name)) {
-      copies.set(name, yield* writing(() => new TableCopy(database, new Table(planned.name, name, schemas, reveal))))
-    }
-    const bad = yield* writing(() => copies.get(name)!.add(entries))
-    if (bad === undefined) return yield* count(entries.length)
-    // The reason may quote a secret.
-    const why = reveal ? `: ${bad.reason}` : " (--reveal says why)"
-    return yield* refuse(
-      `The entry ${bad.key} of ${name} can't be decoded${why}. A result would lack it, so there is none. Overwrite or delete the entry.`
-    )
-  })
-  const collections = tables.map(({ collection, schemas }) => ({
-    name: collection,
-    kind: schemas.at(-1)!.value === undefined ? ("DSet" as const) : ("DMap" as const)
-  }))
-  // A copy that fails is thrown away, so it needs no journal on the disk.
-  yield* writing(() => database.exec("PRAGMA journal_mode = MEMORY; BEGIN"))
-  yield* Stream.runForEach(Entries.stream(collections), add)
-  yield* writing(() => database.exec("COMMIT"))
-  return [...copies.values()]
-}, Effect.scoped)
-
-/** Refuses a path that is in use. It may be the store itself, or a copy to which somebody has added tables. */
-export const refuseExisting = Effect.fnUntraced(function* (path: string) {
-  const fs = yield* FileSystem.FileSystem
-  // SQLite would apply the log of an earlier database to the new one.
-  for (const file of [path, `${path}-wal`, `${path}-journal`]) {
-    if (Result.getOrElse(yield* Effect.result(fs.exists(file)), () => false)) {
-      return yield* refuse(`${file} exists already, and is unchanged. Remove it, or choose another file.`)
-    }
-  }
-})
-
-/**
- * Creates a database at `path`, which only its owner may read. It is filled under a temporary name in the same folder,
- * and renamed when it is complete.
- */
-export const inNewFile = Effect.fnUntraced(function* <A, E, R>(
-  path: string,
-  fill: (database: Database) => Effect.Effect<A, E, R>
-) {
-  const fs = yield* FileSystem.FileSystem
-  const partial = `${path}.${process.pid}.partial`
-  const orRefuse = Effect.catch((error: Error) => refuse(`${path} could not be written: ${error.message}.`))
-  const remove = Effect.ignore(fs.remove(partial))
-  yield* Effect.acquireRelease(
-    orRefuse(Effect.andThen(remove, fs.writeFileString(partial, "", { flag: "wx", mode: 0o600 }))),
-    () => remove
+  const copies = uses.map(({ needed, table }) => new TableCopy(database, table, needed))
+  const total = sources.flatMap(({ sizes }) => uses.map(({ table }) => sizes.get(table.collection) ?? 0))
+  const count = yield* progress(
+    "entries",
+    total.reduce((a, b) => a + b, 0)
   )
-  const filled = yield* Effect.scoped(Effect.flatMap(open(partial), fill))
-  yield* refuseExisting(path)
-  yield* orRefuse(fs.rename(partial, path))
-  return filled
+  let limit = defaultMegabytes
+  const setLimit = async () => {
+    const large = Math.floor((copiesOfVector * copies.reduce((sum, each) => sum + each.vectorBytes, 0)) / 1e6)
+    const wanted = megabytes ?? defaultMegabytes + large
+    if (wanted !== limit) await database.connection.run(`SET memory_limit = '${(limit = wanted)}MB'`)
+  }
+  for (const each of copies) yield* writing(database, () => setLimit().then(() => each.begin()))
+  for (const [partition, { sizes, store }] of sources.entries()) {
+    const own = new Map(
+      copies.map((each) => [each.table.collection, each] as const).filter(([name]) => sizes.has(name))
+    )
+    const adders = new Map<string, ReturnType<typeof adderOf>>()
+    const add = Effect.fnUntraced(function* ({ entries, name, schemas }: Entries.Batch) {
+      if (!adders.has(name)) adders.set(name, adderOf(own.get(name)!, schemas, partition, reveal))
+      const problem = yield* writing(database, async () => adders.get(name)!(entries))
+      if (problem !== undefined)
+        return yield* refuse(sources.length > 1 ? `Partition ${partition}: ${problem}` : problem)
+      yield* writing(database, () => setLimit().then(() => own.get(name)!.flush()))
+      yield* count(entries.length)
+    })
+    const collections = Array.from(own, ([name, { table }]) => ({
+      name,
+      kind: table.schemas.at(-1)!.value === undefined ? ("DSet" as const) : ("DMap" as const)
+    }))
+    yield* Effect.provideService(Stream.runForEach(Entries.stream(collections), add), Store, store)
+  }
+  for (const each of copies) yield* writing(database, () => each.finish())
+  return copies
 }, Effect.scoped)
+
+const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`
+
+/** Writes the copied tables into a new DuckDB file, or as Parquet files into a folder. */
+export const save = (database: Database, tables: ReadonlyArray<Table>, path: string, isParquet: boolean) => {
+  const fileOf = (name: string) => `${encodeURIComponent(name).replaceAll("*", "%2A")}.parquet`
+  // Small row groups need little memory. The format is the one that all versions since 1.0 read.
+  const statements = isParquet
+    ? tables.map(
+        ({ name }) =>
+          `COPY main.${quoted(name)} TO ${literal(join(path, fileOf(name)))} (FORMAT parquet, ROW_GROUP_SIZE 16384)`
+      )
+    : [
+        `ATTACH ${literal(path)} AS kept (TYPE duckdb, STORAGE_VERSION 'v1.0.0')`,
+        ...tables.map(({ name }) => `CREATE TABLE kept.main.${quoted(name)} AS FROM memory.main.${quoted(name)}`),
+        "CHECKPOINT kept",
+        "DETACH kept"
+      ]
+  return Effect.forEach(statements, (sql) => writing(database, () => database.connection.run(sql)))
+}

@@ -1,12 +1,13 @@
 /** Writes the rows of a result as a table, as JSON or as CSV. No format loses a digit. Pure. */
+import * as BigDecimal from "effect/BigDecimal"
 import * as Result from "effect/Result"
 import { maskText } from "@weft/domain/core/values/Secrets"
 import { textOf } from "../output.ts"
-import { base64Of, type Cell } from "./cells.ts"
+import { base64Of, type Cell, digitsOf, jsonOf } from "./cells.ts"
 
 export interface Heading {
   readonly name: string
-  /** Whether the result column comes from a table column that holds JSON. */
+  /** Whether the result column has the text of JSON, as a nested value does. */
   readonly isJson: boolean
 }
 
@@ -15,7 +16,8 @@ export type Rows = ReadonlyArray<ReadonlyArray<Cell>>
 /** Returns a function that gives the lines for the next rows. Its first call also gives the header, if there is one. */
 export type Format = (headings: ReadonlyArray<Heading>) => (rows: Rows) => ReadonlyArray<string>
 
-const plainText = (cell: NonNullable<Cell>): string => (cell instanceof Uint8Array ? base64Of(cell) : String(cell))
+const plainText = (cell: NonNullable<Cell>): string =>
+  cell instanceof Uint8Array ? base64Of(cell) : BigDecimal.isBigDecimal(cell) ? digitsOf(cell) : String(cell)
 
 /** In a terminal, one long text must not push all other columns out of sight. */
 const maxShownLength = 60
@@ -65,24 +67,18 @@ const keepDigits = (_: string, value: unknown, context?: { readonly source?: str
   return /^-?\d+$/.test(context?.source ?? "") ? context!.source : value
 }
 
-const jsonOf = (cell: Cell, { isJson }: Heading): unknown => {
-  if (typeof cell === "bigint") return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell)
-  if (typeof cell === "number") return Number.isFinite(cell) ? cell : String(cell)
-  if (typeof cell !== "string") return cell && base64Of(cell)
-  // With a UNION, a JSON column may also have plain text from another column. So the text is not sure to parse.
-  const isNested = cell === maskText || (isJson && /^[[{]/.test(cell))
-  return isNested
-    ? Result.getOrElse(
-        Result.try(() => JSON.parse(cell, keepDigits)),
-        () => cell
-      )
-    : cell
-}
+/** DuckDB's JSON may have NaN, which does not parse. */
+export const parsed = (json: string): unknown =>
+  Result.getOrElse(
+    Result.try(() => JSON.parse(json, keepDigits)),
+    () => json
+  )
 
 /** One object for each row. */
 export const asJson: Format = (headings) => {
   const names = uniqueNames(headings).map((name) => JSON.stringify(name))
-  const fieldOf = (cell: Cell, i: number) => `${names[i]}:${JSON.stringify(jsonOf(cell, headings[i]!))}`
+  const fieldOf = (cell: Cell, i: number) =>
+    `${names[i]}:${JSON.stringify(headings[i]!.isJson && typeof cell === "string" ? parsed(cell) : jsonOf(cell))}`
   return (rows) => rows.map((row) => `{${row.map(fieldOf).join(",")}}`)
 }
 

@@ -19,17 +19,26 @@ export type Type =
   | "date"
   | "duration"
   | "bytes"
-  | "json"
+  | "nested"
   | "any"
 
+/** What a member has from the Schema around it. */
+export interface Context {
+  readonly layouts: Layouts
+  readonly reveal: boolean
+  readonly isRetired: boolean
+  /** Whether it is inside a `Redacted`, without `reveal`. */
+  readonly isSecret: boolean
+  /** Whether `ValueReader` can read its decoded values, and so needs no JSON. */
+  readonly isDirect: boolean
+}
+
 /** One of the types that a value can have: a member of a union. A Schema that is no union has a single member. */
-export interface Member {
+export interface Member extends Context {
   readonly type: Type | "null" | "option"
   /** The type of its JSON. */
   readonly form: "string" | "number" | "boolean" | "null" | "array" | "object" | "any"
   readonly shape: Shape
-  /** Whether it is inside a `Redacted`. */
-  readonly isSecret: boolean
 }
 
 type Look = Pick<Member, "type" | "form">
@@ -64,8 +73,8 @@ export const typeOfMark = (name: string): Member["type"] | undefined =>
   name === "bigint" ? "bigint" : name === "number" ? "real" : looks.get(name)?.type
 
 const lookOf = (shape: Shape): Look => {
-  if (shape.t === "struct") return { type: "json", form: "object" }
-  if (shape.t === "array") return { type: "json", form: "array" }
+  if (shape.t === "struct") return { type: "nested", form: "object" }
+  if (shape.t === "array") return { type: "nested", form: "array" }
   const name = shape.t === "declared" ? shape.id.replace("effect/schema/", "") : kindOf(shape)
   if (name !== "Number") return looks.get(name) ?? { type: "any", form: "any" }
   const isWhole = shape.t === "literal" ? /^-?\d+$/.test(shape.value) : numberLayout(shape) !== "number"
@@ -119,19 +128,50 @@ const encodedOf = (shape: Shape): Shape | undefined => {
 }
 
 /** Returns the members of a shape. */
-export const membersOf = (layouts: Layouts, given: Shape, isInSecret: boolean): ReadonlyArray<Member> =>
-  layouts.members(given).flatMap((shape) => {
-    const isSecret = isInSecret || isRedacted(shape)
-    const coded = shape.t === "coded" ? lookOfCoded(layouts, shape) : undefined
-    const encoded = encodedOf(shape)
-    if (coded === undefined && encoded !== undefined) return membersOf(layouts, encoded, isSecret)
-    return [{ ...(coded ?? lookOf(shape)), shape, isSecret }]
+export const membersOf = (context: Context, given: Shape): ReadonlyArray<Member> =>
+  context.layouts.members(given).flatMap((shape) => {
+    const isSecret = context.isSecret || (!context.reveal && isRedacted(shape))
+    const coded = shape.t === "coded" ? lookOfCoded(context.layouts, shape) : undefined
+    const encoded = coded === undefined ? encodedOf(shape) : undefined
+    const look = coded ?? lookOf(shape)
+    // Such a value, as a `Map` or a `Duration`, is decoded to an object that does not look like its JSON.
+    const isOpaque =
+      shape.t === "declared" ? encoded !== undefined || look.type === "duration" : kindOf(shape) === "Symbol"
+    const inner = { ...context, isSecret, isDirect: context.isDirect && !isOpaque }
+    return encoded === undefined ? [{ ...inner, ...look, shape }] : membersOf(inner, encoded)
   })
 
-/** The type of a column that has values of these members. */
-export const commonType = (members: ReadonlyArray<Member>): Type => {
-  const types = [...new Set(members.map(({ type }) => type))].filter((type) => type !== "null" && type !== "option")
-  if (types.length === 1) return types[0]!
-  const other = types.filter((type) => type !== "integer")
-  return other.length === 1 && ["bigint", "decimal", "real"].includes(other[0]!) ? other[0]! : "any"
+/** Returns the members of the value in an `Option`. */
+export const inOption = (option: Member) => membersOf(option, (option.shape as ShapeOf<"declared">).of[0]!)
+
+/** Returns what a value can be if it is not NULL. */
+export const withoutNull = (members: ReadonlyArray<Member>): ReadonlyArray<Member> =>
+  members.flatMap((each) => (each.type === "option" ? withoutNull(inOption(each)) : each.type === "null" ? [] : [each]))
+
+/** Returns the shapes of the field or the tuple's element `step`. */
+export const shapesAt = (step: string, shape: Shape): ReadonlyArray<Shape> => {
+  if (shape.t === "array")
+    return Number(step) < shape.elements.length ? [shape.elements[Number(step)]!.shape] : shape.rest
+  if (shape.t !== "struct") return []
+  return Object.hasOwn(shape.fields, step) ? [shape.fields[step]!.shape] : shape.index.map(([, value]) => value)
+}
+
+export const membersAt = (step: string, members: ReadonlyArray<Member>): ReadonlyArray<Member> =>
+  withoutNull(members.flatMap((each) => shapesAt(step, each.shape).flatMap((shape) => membersOf(each, shape))))
+
+const shapesBelow = (shape: Shape): ReadonlyArray<Shape> => {
+  if (shape.t === "array") return [...shape.elements.map((element) => element.shape), ...shape.rest]
+  const { fields, index } = shape as ShapeOf<"struct">
+  return [...Object.values(fields).map((field) => field.shape), ...index.map(([, value]) => value)]
+}
+
+/** Returns the members of all elements of these arrays, or of all values of these records. */
+export const membersBelow = (members: ReadonlyArray<Member>): ReadonlyArray<Member> =>
+  withoutNull(members.flatMap((each) => shapesBelow(each.shape).flatMap((shape) => membersOf(each, shape))))
+
+/** Returns the names of the fields if all these members are structs. A `Schema.Record` has no fixed fields, and is none. */
+export const fieldsOf = (members: ReadonlyArray<Member>): ReadonlyArray<string> | undefined => {
+  if (!members.every(({ shape }) => shape.t === "struct" && shape.index.length === 0)) return undefined
+  const fields = new Set(members.flatMap(({ shape }) => Object.keys((shape as ShapeOf<"struct">).fields)))
+  return fields.size > 0 ? [...fields] : undefined
 }

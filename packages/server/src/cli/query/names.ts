@@ -2,11 +2,11 @@
 
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
-/** SQLite ignores the case of ASCII letters in names, also within quotes. */
-export const folded = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+/** Quotes a name only if it has special characters. */
+export const written = (name: string): string => (/^[a-z_]\w*$/i.test(name) ? name : quoted(name))
 
-/** The names that SQLite keeps for tables of its own. */
-const reserved = /^(sqlite_|pragma_|(jsonb?_(each|tree)|dbstat)$)/i
+/** DuckDB ignores the case of ASCII letters in names, also within quotes. */
+export const folded = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
 /** Returns `name`, with as many `_` before it as make it differ from all of `taken`. */
 export const freeName = (name: string, taken: ReadonlyArray<string>): string =>
@@ -17,14 +17,10 @@ export const freeName = (name: string, taken: ReadonlyArray<string>): string =>
  * If one of them kept its name, a query for the other one would silently read it.
  */
 export const distinctNames = (given: ReadonlyArray<string>): ReadonlyArray<string> => {
-  const names = given.map((name) => name.replaceAll("\0", "_"))
+  const names = given.map((name) => name.toWellFormed().replaceAll("\0", "_") || "_")
   const twins = Map.groupBy(names.keys(), (i) => folded(names[i]!))
   for (const indexes of twins.values()) {
     if (indexes.length > 1) indexes.forEach((i, n) => (names[i] = freeName(`${names[i]}_${n + 1}`, names)))
   }
   return names
 }
-
-/** Like `distinctNames`, for tables. */
-export const tableNames = (given: ReadonlyArray<string>): ReadonlyArray<string> =>
-  distinctNames(given.map((name) => (reserved.test(name) ? `_${name}` : name)))

@@ -1,6 +1,7 @@
-/** Words what the reader of a result must know about a copied table: older Schemas, and values that SQLite lacks. Pure. */
-import type { Oddity } from "./cells.ts"
-import type { TableCopy } from "./TableCopy.ts"
+/** Words what the reader of a result must know about a copied table: older Schemas, and values that DuckDB lacks. Pure. */
+import type { Use } from "./plan.ts"
+import { isShown, maxDigits } from "./SqlType.ts"
+import type { Oddity, TableCopy } from "./TableCopy.ts"
 
 const figure = (count: number): string => count.toLocaleString("en-US")
 
@@ -23,22 +24,22 @@ const olderSchemas = ({ entries, table }: TableCopy): ReadonlyArray<string> => {
 }
 
 const wordings: Readonly<Record<Oddity, (count: number) => string>> = {
-  long: (count) =>
-    `${counted(count, "number")} with more digits than SQLite can hold. Such a number is text with all its digits, which sorts after all numbers, and which arithmetic rounds. To compare, use CAST(… AS REAL).`,
-  nan: (count) => `${counted(count, "NaN")}. SQLite has no NaN, so it is NULL there.`,
-  far: (count) =>
-    `${counted(count, "date")} outside the years 0 to 9999. Such a date sorts before or after all others, and SQLite's date functions give NULL for it.`,
-  nul: (count) =>
-    `${counted(count, "string")} with a zero character. SQLite's functions, and the output of Node 22, may end such a string there. CAST(… AS BLOB) has all of it.`,
-  hidden: () => "Redacted parts, which are masked. A condition on them finds nothing, unless you add --reveal."
+  long: () => `numbers that need more than ${maxDigits} digits. They are doubles here, which keep about 15.`,
+  unfit: (count) => `${counted(count, "value")} in a form that only your application can read. Such a value is NULL.`,
+  hidden: () =>
+    "Redacted parts, which are left out or masked. A condition on them finds nothing, unless you add --reveal.",
+  bare: () => "JSON of several types, which sorts and compares as text. Cast it first, as in (x->>'$')::numeric."
 }
 
-/** `named`: the columns that the query names. Only for these do masks need a note. */
-export const notesOn = (copy: TableCopy, named: ReadonlyArray<string>): ReadonlyArray<string> => [
+/** Masks and JSON need a note only if the query names their column. */
+export const notesOn = (copy: TableCopy, { named, needed, table }: Use): ReadonlyArray<string> => [
   ...olderSchemas(copy),
-  ...[...copy.oddities].flatMap(([{ name }, counts]) =>
+  ...needed
+    .filter((column) => !isShown(column) && needed === table.columns)
+    .map(({ name }) => `${table.name}.${name} is Redacted, and is left out. To see it, add --reveal.`),
+  ...[...copy.oddities].flatMap(([column, counts]) =>
     [...counts]
-      .filter(([oddity]) => oddity !== "hidden" || named.includes(name))
-      .map(([oddity, count]) => `${copy.table.name}.${name} has ${wordings[oddity](count)}`)
+      .filter(([oddity]) => oddity === "long" || oddity === "unfit" || named.includes(column))
+      .map(([oddity, count]) => `${table.name}.${column.name} has ${wordings[oddity](count)}`)
   )
 ]

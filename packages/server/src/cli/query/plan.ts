@@ -1,148 +1,106 @@
-/**
- * Checks a query before anything is copied, and finds the tables and columns that it names.
- *
- * Weft has no parser of SQL. It prepares the query on empty tables, and watches what SQLite does. The query names a table if
- * it can't be prepared without it. It names a column if renaming that column changes a view of the query, and all columns
- * if one more would break that view. SQLite's authorizer can't tell a name from `*`, and Node 22 does not offer it.
- */
-import * as Result from "effect/Result"
-import { wrongDateIn } from "./dateComparisons.ts"
-import { folded, freeName, quoted } from "./names.ts"
-import { createTable, type Database, messageOf } from "./sqlite.ts"
+/** Checks a query on empty tables before anything is copied. DuckDB's parser says which tables and columns it names. */
+import * as Predicate from "effect/Predicate"
+import type { Catalog } from "./catalog.ts"
+import { type Database, messageOf, seal } from "./duckdb.ts"
+import { folded, written } from "./names.ts"
+import { isShown, sqlOf } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
+import { TableCopy } from "./TableCopy.ts"
 
-/** What a query can ask for. */
-export interface Catalog {
-  readonly tables: ReadonlyArray<Table>
-  /** The collections that have no table, each with the reason, as in "is a DQueue". */
-  readonly others: ReadonlyMap<string, string>
-}
-
-/** A table that a query names, with the columns that it names. `*` names none, unless their positions matter. */
 export interface Use {
   readonly table: Table
-  readonly columns: ReadonlyArray<Column>
+  /** The columns whose names are in the query. */
+  readonly named: ReadonlyArray<Column>
+  /** The columns that the query can see. The copy has no others, so one that is missed here is an error. */
+  readonly needed: ReadonlyArray<Column>
 }
 
-/** White space, comments and empty statements at the start of a text. */
-const blank = /^(?:[\s;]|--.*|\/\*[^]*?(?:\*\/|$))*/
+/** A node of the tree that `json_serialize_sql` returns. */
+type Node = Readonly<Record<string, any>>
 
-const onlySelect = "`weft query` runs only a SELECT. It works on a copy, so it can't change the store."
+const partsOf = (tree: unknown): ReadonlyArray<unknown> =>
+  Predicate.isObjectOrArray(tree) ? [tree, ...Object.values(tree).flatMap(partsOf)] : [tree]
+
+const nodesOf = (tree: unknown): ReadonlyArray<Node> => partsOf(tree).filter(Predicate.isObject)
+
+const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? folded(name) : []))
+
+/** Whether the query may use columns that it does not name, as in `*`, `#1`, `t(a, b)` or `to_json(t)`. */
+const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
+  const rows = nodes.flatMap((node) => (node["table_name"] ? [node["table_name"], node["alias"]].map(folded) : []))
+  return nodes.some(
+    (node) =>
+      ["STAR", "POSITIONAL_REFERENCE", "PIVOT", "SHOW_REF"].includes(node["type"]) ||
+      node["ref_type"] === "NATURAL" ||
+      (node["table_name"] && node["column_name_alias"]?.length > 0) ||
+      (node["column_names"] && rows.includes(folded(node["column_names"].at(-1))))
+  )
+}
+
+/**
+ * The copy lacks a hidden column, so most uses of it are errors. But a subquery would take the column of that name from
+ * the outer query, `NATURAL JOIN` would not compare it, and `*` needs some column. Returns a refusal for these.
+ */
+const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): string | undefined => {
+  for (const select of nodes.filter((node) => node["type"] === "SELECT_NODE")) {
+    const [from, inner] = [tableNamesIn(select["from_table"]), nodesOf({ ...select, cte_map: null })]
+    const isOpen = from.some((name) => !tables.some((table) => folded(table.name) === name))
+    for (const { columns, name: table } of tables.filter(({ name }) => isOpen || from.includes(folded(name)))) {
+      const isUsed =
+        ({ name }: Column) =>
+        (node: Node) =>
+          node["ref_type"] === "NATURAL" ||
+          (node["type"] === "STAR" && !columns.some(isShown)) ||
+          (node["column_names"]?.length === 1 && folded(node["column_names"][0]) === folded(name))
+      const used = columns.find((column) => !isShown(column) && inner.some(isUsed(column)))
+      if (used !== undefined)
+        return `${table}.${used.name} is Redacted, so the copy would lack it. To use it, add --reveal. If you mean other columns, name each with its table.`
+    }
+  }
+  return undefined
+}
 
 /** Returns what a query names, or else why it is refused. `database` must be empty. */
-export const plan = (database: Database, catalog: Catalog, sql: string): Result.Result<ReadonlyArray<Use>, string> =>
-  Result.gen(function* () {
-    const query = sql.replace(blank, "")
-    // Refuse other statements before `prepare`, because SQLite runs some PRAGMAs while it prepares them.
-    if (!/^(select|with|values)\b/i.test(query)) {
-      return yield* Result.fail(`${onlySelect} Write the query in quotes, as in "SELECT * FROM users".`)
-    }
-    for (const table of catalog.tables) database.exec(createTable(table))
-    const prepare = () => Result.try({ try: () => database.prepare(query).sourceSQL, catch: messageOf })
-    const first = yield* Result.mapError(prepare(), (error) => explain(database, catalog, query, error))
-    if (query.slice(first.length).replace(blank, "") !== "") {
-      return yield* Result.fail("The query has several statements. Give one, and use WITH for its steps.")
-    }
-    const tables = catalog.tables.filter((table) => {
-      database.exec(`DROP TABLE ${quoted(table.name)}`)
-      if (Result.isSuccess(prepare())) return false
-      database.exec(createTable(table))
-      return true
-    })
-    const view = freeName("the query", namesOf(tables))
-    // Creating a view of the query also checks it. SQLite refuses a view that writes, or one that has parameters, which
-    // would otherwise silently be NULL.
-    yield* Result.try({
-      try: () => database.prepare(`CREATE VIEW ${quoted(view)} AS ${query}`).run(),
-      catch: (error) =>
-        messageOf(error).includes("parameters")
-          ? "The query has a parameter, such as ? or $name. Write its value into the query."
-          : onlySelect
-    })
-    const uses = tables.map((table) => ({ table, columns: namedColumns(database, view, table, query) }))
-    const named = uses.flatMap(({ columns }) => columns)
-    const refusal = hiddenColumnIn(uses) ?? wrongDateIn(query, named)
-    return refusal === undefined ? uses : yield* Result.fail(refusal)
+export const plan = async (database: Database, catalog: Catalog, sql: string): Promise<ReadonlyArray<Use> | string> => {
+  const { connection } = database
+  await connection.run(seal)
+  // This only parses, and takes only SELECT. `getTableNames` finds no table in a query with USING.
+  const parsed = await connection.runAndReadAll("SELECT json_serialize_sql($1::VARCHAR)", [sql])
+  const tree: Node = JSON.parse(String(parsed.value(0, 0)))
+  if (tree["error_type"] === "parser")
+    return `DuckDB can't read the query: ${tree["error_message"]}. A name such as "shop/orders", or a word of SQL such as "order" or "at", needs double quotes.`
+  if (tree["error"] || tree["statements"].length !== 1)
+    return `\`weft query\` runs only one SELECT, as in "SELECT * FROM users". It works on a copy, so it can't change the store.`
+  const [nodes, tableNames] = [nodesOf(tree), tableNamesIn(tree)]
+  const words = new Set(partsOf(tree).filter(Predicate.isString).map(folded))
+  const tables = catalog.tables.filter(({ name }) => tableNames.includes(folded(name)))
+  const refusal = hiddenUseIn(nodes, tables)
+  if (refusal !== undefined) return refusal
+  for (const empty of tables.map((table) => new TableCopy(database, table, table.columns)))
+    await empty.begin().then(() => empty.finish())
+  const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
+  if (typeof parameters === "string") return explain(catalog, tables, parameters)
+  if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
+  return tables.map((table) => {
+    const named = table.columns.filter(({ name }) => words.has(folded(name)))
+    return { table, named, needed: seesAll(nodes) ? table.columns : named }
   })
-
-const namesOf = (named: ReadonlyArray<{ readonly name: string }>) => named.map(({ name }) => name)
-
-/** Whether a name occurs in the text of a query, perhaps only in a string or as a part of another name. */
-const mentions = (query: string, name: string): boolean =>
-  name.split(/["'`]/).every((part) => folded(query).includes(folded(part)))
-
-/** Returns what `look` sees after a change of a table, or `undefined` if the change breaks the view. Undoes the change. */
-const afterChange = (database: Database, table: Table, change: string, look: () => string): string | undefined => {
-  database.exec("BEGIN")
-  try {
-    database.exec(`ALTER TABLE ${quoted(table.name)} ${change}`)
-    return look()
-  } catch {
-    return undefined
-  } finally {
-    database.exec("ROLLBACK")
-  }
-}
-
-/**
- * Returns the columns of a table that the query names. It renames each column for a moment, and looks whether that changes
- * the view of the query.
- */
-const namedColumns = (database: Database, view: string, table: Table, query: string): ReadonlyArray<Column> => {
-  const other = quoted(freeName("another column", namesOf(table.columns)))
-  // A NATURAL JOIN compares columns that are not in the text. Only its program shows them.
-  const textAndProgram = () => {
-    const program = database.prepare(`EXPLAIN SELECT * FROM ${quoted(view)}`).all()
-    const text = database.prepare("SELECT sql FROM sqlite_schema WHERE name = ?").get(view)!["sql"]
-    return [text, ...program.map(({ opcode }) => opcode)].join()
-  }
-  // `IN`, `UNION` and `WITH t(a, b)` use the columns of `*` by their positions.
-  if (afterChange(database, table, `ADD COLUMN ${other}`, textAndProgram) === undefined) return table.columns
-  const before = textAndProgram()
-  // SQLite can't follow a new name through USING or `*`, so that breaks the view.
-  const isNamed = (name: string) =>
-    afterChange(database, table, `RENAME COLUMN ${quoted(name)} TO ${other}`, textAndProgram) !== before
-  return table.columns.filter(({ name }) => (mentions(query, name) || mentions(query, "natural")) && isNamed(name))
-}
-
-/**
- * Returns a refusal if the query names a hidden column. It has only masks, so a condition on it would be answered
- * wrongly.
- */
-const hiddenColumnIn = (uses: ReadonlyArray<Use>): string | undefined => {
-  const [name] = uses.flatMap(({ columns, table }) =>
-    columns.filter(({ isHidden }) => isHidden).map((column) => `${table.name}.${column.name}`)
-  )
-  return name && `${name} is Redacted, so the copy would have only a mask for it. To use it, add --reveal.`
 }
 
 /** The most tables that an error names. */
 const maxNamed = 30
 
-/** Adds the right names to an error of SQLite. */
-const explain = (database: Database, { others, tables }: Catalog, query: string, error: string): string => {
-  const needsQuotes = (name: string) =>
-    !/^[a-z_]\w*$/i.test(name) ||
-    Result.isFailure(Result.try(() => database.prepare(`SELECT ${name} FROM (SELECT 1 AS ${quoted(name)})`)))
-  const listOf = (names: ReadonlyArray<string>) =>
-    names.map((name) => (needsQuotes(name) ? quoted(name) : name)).join(", ")
-  const failed = `SQLite can't run the query: ${error}${error.endsWith("?") ? "" : "."}`
-  const missing = /^no such table: (.*)/s.exec(error)?.[1]
+/** Adds the right names and types to an error of DuckDB. */
+const explain = ({ others, tables }: Catalog, used: ReadonlyArray<Table>, error: string): string => {
+  const missing = /^Catalog Error: Table with name "?(.*?)"? does not exist/.exec(error)?.[1]
   if (missing !== undefined) {
     const other = [...others].find(([name]) => folded(name) === folded(missing))
     const what = other === undefined ? `There is no table ${missing}.` : `${other[0]} ${other[1]}.`
     if (tables.length === 0) return `${what} The store has no map or set that you may read.`
-    const more = tables.length > maxNamed ? ", and others that `weft query` lists" : ""
-    return `${what} The tables are ${listOf(namesOf(tables.slice(0, maxNamed)))}${more}.`
+    const names = tables.slice(0, maxNamed).map(({ name }) => written(name))
+    return `${what} The tables are ${names.join(", ")}${tables.length > maxNamed ? ", and others that `weft query` lists" : ""}.`
   }
-  const mentioned = tables.filter(({ name }) => mentions(query, name))
-  if (/no such column|cannot join using column/.test(error)) {
-    const lines = mentioned.map(({ columns, name }) => `${listOf([name])} has the columns ${listOf(namesOf(columns))}.`)
-    return [failed, ...lines].join("\n")
-  }
-  const names = new Set(mentioned.flatMap(({ columns, name }) => [name, ...namesOf(columns)]))
-  const bare = [...names].filter((name) => mentions(query, name) && needsQuotes(name) && !query.includes(quoted(name)))
-  return error.includes("syntax error") && bare.length > 0
-    ? `${failed} These names need double quotes: ${listOf(bare)}.`
-    : failed
+  const listed = ({ name, type }: Column) => `${written(name)} ${sqlOf(type) || "(Redacted: needs --reveal)"}`
+  const lines = used.map(({ columns, name }) => `${written(name)} has the columns ${columns.map(listed).join(", ")}.`)
+  return [error, ...lines].join("\n")
 }

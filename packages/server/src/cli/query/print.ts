@@ -1,4 +1,7 @@
 /** Runs a query on the copy, and prints its rows no faster than the reader of stdout takes them. */
+import type * as DuckDb from "@duckdb/node-api"
+import * as Arr from "effect/Array"
+import * as BigDecimal from "effect/BigDecimal"
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -8,9 +11,12 @@ import * as Stream from "effect/Stream"
 import { refuse } from "../common.ts"
 import { escaped } from "../output.ts"
 import { writeStdout } from "../stdout.ts"
-import type { Cell } from "./cells.ts"
-import type { Format, Heading, Rows } from "./formats.ts"
-import { type Database, jsonType, messageOf } from "./sqlite.ts"
+import { type Cell, jsonOf } from "./cells.ts"
+import { attempt, type Database, seal } from "./duckdb.ts"
+import { type Format, type Heading, parsed, type Rows } from "./formats.ts"
+
+/** Few enough that one string can hold the lines of large values. */
+const linesInWrite = 64
 
 /** Prints pages of rows. There must be at least one page, which may be empty. */
 export const print = Effect.fnUntraced(function* (
@@ -21,7 +27,8 @@ export const print = Effect.fnUntraced(function* (
   const isTerminal = yield* (yield* Stdio.Stdio).stdoutIsTerminal
   const linesOf = format(headings)
   const bytes = pages.pipe(
-    Stream.map((rows) => linesOf(rows).reduce((text, line) => `${text}${line}\n`, "")),
+    Stream.flatMap((rows) => Stream.fromIterable(Arr.chunksOf(linesOf(rows), linesInWrite))),
+    Stream.map((lines) => `${lines.join("\n")}\n`),
     Stream.map((text) => (isTerminal ? escaped(text) : text)),
     Stream.encodeText
   )
@@ -33,60 +40,52 @@ export const print = Effect.fnUntraced(function* (
   )
 })
 
-const maxPageRows = 1000
-const maxPageLength = 1_000_000
-
-const lengthOf = (row: ReadonlyArray<Cell>): number =>
-  row.reduce((sum: number, cell) => sum + (typeof cell === "string" || cell instanceof Uint8Array ? cell.length : 0), 0)
-
-/** Returns the next rows, and whether more may follow. */
-const nextPage = (rows: Iterator<ReadonlyArray<Cell>>): readonly [Rows, boolean] => {
-  const page: Array<ReadonlyArray<Cell>> = []
-  for (let length = 0; page.length < maxPageRows && length < maxPageLength; length += lengthOf(page.at(-1)!)) {
-    const next = rows.next()
-    if (next.done === true) return [page, false]
-    page.push(next.value)
-  }
-  return [page, true]
+const cellOf = ({ driver }: Database, value: DuckDb.DuckDBValue): Cell => {
+  if (typeof value !== "object" || value === null) return value
+  if (value instanceof driver.DuckDBBlobValue) return value.bytes
+  return value instanceof driver.DuckDBDecimalValue ? BigDecimal.make(value.value, value.scale) : String(value)
 }
 
-/**
- * Removes the signal handlers until the scope ends, so that Ctrl-C ends the process at once. SQLite may compute for
- * hours on one row, and no handler could run meanwhile. Nothing needs a cleanup by then: the store is closed, and the
- * file of a temporary copy is already unlinked.
- */
-const endedBySignals = Effect.forEach(["SIGINT", "SIGTERM"] as const, (signal) =>
-  Effect.acquireRelease(
-    Effect.sync(() => {
-      const handlers = process.listeners(signal)
-      process.removeAllListeners(signal)
-      return handlers
-    }),
-    (handlers) => Effect.sync(() => handlers.forEach((handler) => process.on(signal, handler)))
-  )
-)
+const isNested = (type: DuckDb.DuckDBType): boolean => "valueType" in type || "entryTypes" in type
+
+/** Returns the JSON of a value of any depth. */
+const nestedOf = (database: Database, value: DuckDb.DuckDBValue, type: DuckDb.DuckDBType): unknown => {
+  const { driver } = database
+  const below = (part: DuckDb.DuckDBValue) => nestedOf(database, part, (type as DuckDb.DuckDBListType).valueType)
+  if (value instanceof driver.DuckDBListValue || value instanceof driver.DuckDBArrayValue) return value.items.map(below)
+  if (value instanceof driver.DuckDBMapValue)
+    return Object.fromEntries(value.entries.map((entry) => [String(entry.key), below(entry.value)]))
+  if (value instanceof driver.DuckDBStructValue) {
+    const { entryNames, entryTypes } = type as DuckDb.DuckDBStructType
+    return Object.fromEntries(
+      entryNames.map((name, i) => [name, nestedOf(database, value.entries[name]!, entryTypes[i]!)])
+    )
+  }
+  return type.alias === "JSON" && typeof value === "string" ? parsed(value) : jsonOf(cellOf(database, value))
+}
+
+const withAdvice = (why: string): string =>
+  why.startsWith("Out of Memory") ? `${why.split("\n")[0]} Raise --memory` : why
 
 /** Runs a query that `plan` has accepted. */
 export const printResult = Effect.fnUntraced(function* (format: Format, database: Database, sql: string) {
-  yield* endedBySignals
-  const statement = yield* Effect.catch(Effect.try({ try: () => database.prepare(sql), catch: messageOf }), (why) =>
-    refuse(`A Schema has changed while the maps were copied, so SQLite can't run the query: ${why}. Run it again.`)
-  )
-  statement.setReadBigInts(true)
-  statement.setReturnArrays(true)
-  const headings = statement.columns().map(({ name, type }) => ({ name, isJson: type === jsonType }))
-  // `setReturnArrays` makes each row an array, but the types of node:sqlite only know objects.
-  const rows = statement.iterate() as unknown as Iterator<ReadonlyArray<Cell>>
-  const pages = Stream.paginate(statement, () =>
-    Effect.try({
-      try: () => {
-        const [page, hasMore] = nextPage(rows)
-        // Node 22 may garbage-collect a statement that only its iterator refers to. So the statement is passed on as
-        // the state of the stream, which keeps it alive.
-        return [[page], hasMore ? Option.some(statement) : Option.none()] as const
-      },
-      catch: (error) => new Cause.UnknownError(error, messageOf(error))
-    })
+  const { connection } = database
+  const started = attempt(database, () => connection.run(seal).then(() => connection.stream(sql)))
+  const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
+  const types = result.columnNames().map((_, i) => result.columnLogicalType(i).asType())
+  const headings = result
+    .columnNames()
+    .map((name, i) => ({ name, isJson: isNested(types[i]!) || types[i]!.alias === "JSON" }))
+  const shown = (value: DuckDb.DuckDBValue, i: number): Cell =>
+    value !== null && isNested(types[i]!)
+      ? JSON.stringify(nestedOf(database, value, types[i]!))
+      : cellOf(database, value)
+  const pages = Stream.paginate(result, () =>
+    attempt(database, () => result.fetchChunk()).pipe(
+      Effect.map((chunk) => (chunk?.getRows() ?? []).map((row) => row.map(shown))),
+      Effect.map((rows) => [[rows], rows.length > 0 ? Option.some(result) : Option.none()] as const),
+      Effect.mapError((why) => new Cause.UnknownError(why, withAdvice(why)))
+    )
   )
   yield* print(format, headings, pages)
-}, Effect.scoped)
+})

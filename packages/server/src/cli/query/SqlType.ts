@@ -1,0 +1,129 @@
+/**
+ * Chooses the types of columns from the stored Schemas. Pure.
+ *
+ * DuckDB's own types for mixed values, `JSON`, `UNION` and `VARIANT`, may compare a number as text. So a field with
+ * several types becomes one field for each kind of value, such as `size_number` and `size_text`.
+ */
+import * as BigDecimal from "effect/BigDecimal"
+import type { Plain } from "./cells.ts"
+import { fieldsOf, type Member, membersAt, membersBelow, type Type } from "./members.ts"
+import { distinctNames, freeName, written } from "./names.ts"
+
+/** A Schema does not say how many digits a `bigint` or a `BigDecimal` has. `TableCopy` counts them here. */
+export interface Digits {
+  readonly is: "bigint" | "decimal"
+  whole: number
+  scale: number
+}
+
+export type SqlType =
+  | Digits
+  | { readonly is: "text" | "integer" | "real" | "boolean" | "date" | "bytes" | "any" }
+  /** A `Redacted` value without `--reveal`. The copy leaves it out, so that each use of it is an error. */
+  | { readonly is: "hidden" }
+  | { readonly is: "list" | "map"; readonly of: SqlType }
+  | { readonly is: "struct"; readonly fields: ReadonlyArray<Field> }
+
+export interface Field {
+  readonly name: string
+  /** The field of the application. `undefined` for the value itself. */
+  readonly source: string | undefined
+  readonly type: SqlType
+  /** If the source has several types, the kinds of values that this field takes. */
+  readonly kinds: ReadonlyArray<string> | undefined
+  /** Whether `ValueReader` can read its decoded values, and so needs no JSON. */
+  readonly isDirect: boolean
+}
+
+const kindsOfTypes: Partial<Record<Member["type"], string>> = { integer: "number", real: "number", duration: "number" }
+
+const kindOfMember = ({ form, type }: Member): string =>
+  type === "nested" ? (form === "array" ? "list" : "struct") : (kindsOfTypes[type] ?? type)
+
+export const kindOf = (value: Plain): string => {
+  if (typeof value !== "object") return typeof value === "string" ? "text" : typeof value
+  if (value instanceof Date) return "date"
+  if (value instanceof Uint8Array) return "bytes"
+  return BigDecimal.isBigDecimal(value) ? "decimal" : Array.isArray(value) ? "list" : "struct"
+}
+
+export const isShown = ({ type }: Field): boolean => type.is !== "hidden"
+
+/** Gives the fields of a struct or a table distinct names. A field that is named after a type gives way. */
+export const withDistinctNames = <F extends Field>(fields: ReadonlyArray<F>): ReadonlyArray<F> => {
+  const isOwn = ({ name, source }: F) => name === source
+  const own = fields.filter(isOwn).map(({ name }) => name)
+  const names = distinctNames(fields.map((field) => (isOwn(field) ? field.name : freeName(field.name, own))))
+  return fields.map((field, i) => ({ ...field, name: names[i]! }))
+}
+
+/** Returns the fields for the values of these members: one, unless they have several types. */
+export const fieldsFor = (
+  name: string,
+  source: string | undefined,
+  all: ReadonlyArray<Member>,
+  above: ReadonlyArray<Member> = []
+): ReadonlyArray<Field> => {
+  const only = (type: SqlType) => [{ name, source, type, kinds: undefined, isDirect: false }]
+  if (all.some(({ isSecret }) => isSecret)) return only({ is: "hidden" })
+  const members = all.filter(({ isRetired }) => !isRetired)
+  // SQL has no recursive types.
+  const isJson = ({ shape, type }: Member) => type === "any" || above.some((outer) => outer.shape === shape)
+  if (members.length === 0 || members.some(isJson)) return only({ is: "any" })
+  const has = (type: Type) => members.some((member) => member.type === type)
+  const exact = has("decimal") ? "decimal" : has("bigint") ? "bigint" : undefined
+  const isExact = ({ type }: Member) =>
+    type === "bigint" || type === "decimal" || (type === "integer" && !has("real") && !has("duration"))
+  const groups = Map.groupBy(members, (member) => (isExact(member) && exact) || kindOfMember(member))
+  return Array.from(groups, ([kind, own]): Field => {
+    const retired = all.filter((member) => member.isRetired && kindOfMember(member) === kind)
+    const [type, isDirect] = typeOf(kind, [...own, ...retired], [...above, ...own])
+    if (groups.size > 1) return { name: `${name}_${kind}`, source, type, kinds: own.map(kindOfMember), isDirect: false }
+    return { name, source, type, kinds: undefined, isDirect: isDirect && own.every((member) => member.isDirect) }
+  })
+}
+
+/** Returns the type for members of one kind, and whether all that is nested in them is direct. */
+const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArray<Member>): [SqlType, boolean] => {
+  if (kind === "bigint" || kind === "decimal") return [{ is: kind, whole: 0, scale: 0 }, true]
+  const inUse = members.filter(({ isRetired }) => !isRetired)
+  if (kind === "number") return [{ is: inUse.every(({ type }) => type === "integer") ? "integer" : "real" }, true]
+  if (kind !== "list" && kind !== "struct") return [{ is: kind as "text" }, true]
+  const names = fieldsOf(inUse)
+  const fields =
+    names?.flatMap((name) => fieldsFor(name, name, membersAt(name, members), above)) ??
+    fieldsFor("", undefined, membersBelow(members), above).map((field) => ({ ...field, name: field.name.slice(1) }))
+  if (!fields.some(isShown)) return [{ is: "hidden" }, false]
+  const isDirect = fields.every((field) => field.isDirect)
+  const struct: SqlType = { is: "struct", fields: withDistinctNames(fields) }
+  if (names !== undefined) return [struct, isDirect]
+  return [{ is: kind === "list" ? "list" : "map", of: fields.length === 1 ? fields[0]!.type : struct }, isDirect]
+}
+
+/** The most digits of DuckDB's `DECIMAL`. */
+export const maxDigits = 38
+
+const scalars = {
+  text: "VARCHAR",
+  integer: "BIGINT",
+  real: "DOUBLE",
+  boolean: "BOOLEAN",
+  date: "TIMESTAMPTZ",
+  bytes: "BLOB",
+  any: "JSON",
+  hidden: ""
+}
+
+/** Returns a type as SQL. `nameOf` writes the name of a field. */
+export const sqlOf = (type: SqlType, nameOf = written): string => {
+  if ("fields" in type)
+    return `STRUCT(${type.fields
+      .filter(isShown)
+      .map((field) => `${nameOf(field.name)} ${sqlOf(field.type, nameOf)}`)
+      .join(", ")})`
+  if ("of" in type)
+    return type.is === "list" ? `${sqlOf(type.of, nameOf)}[]` : `MAP(VARCHAR, ${sqlOf(type.of, nameOf)})`
+  if (!("whole" in type)) return scalars[type.is]
+  if (type.whole + type.scale > maxDigits) return "DOUBLE"
+  return type.is === "bigint" && type.whole <= 18 ? "BIGINT" : `DECIMAL(${maxDigits}, ${type.scale})`
+}

@@ -1,0 +1,75 @@
+/** Opens the DuckDB databases of `weft query`. No other file of Weft loads DuckDB. */
+import { tmpdir } from "node:os"
+import type * as DuckDb from "@duckdb/node-api"
+import * as Effect from "effect/Effect"
+import * as Predicate from "effect/Predicate"
+import { refuse } from "../common.ts"
+import { privateFolder } from "./files.ts"
+
+export interface Database {
+  readonly driver: typeof DuckDb
+  readonly connection: DuckDb.DuckDBConnection
+}
+
+export const messageOf = (error: unknown): string => (Predicate.isError(error) ? error.message : String(error))
+
+const importDriver = async () => {
+  // Bundlers accept a missing package only if its import is inside `try`.
+  try {
+    return await import("@duckdb/node-api")
+  } catch (error) {
+    const isMissing = Predicate.hasProperty(error, "code") && String(error.code).endsWith("MODULE_NOT_FOUND")
+    return isMissing ? "needs a package that is not installed" : `could not load DuckDB (${messageOf(error)})`
+  }
+}
+
+/** Runs a step of DuckDB, and fails with DuckDB's message. An interruption stops the step, and waits for its end. */
+export const attempt = <A>({ connection }: Database, step: () => Promise<A>) =>
+  Effect.callback<A, string>((resume) => {
+    const ended = step().then(
+      (result) => resume(Effect.succeed(result)),
+      (error) => resume(Effect.fail(messageOf(error)))
+    )
+    // DuckDB ignores an interruption that comes before a statement has begun.
+    return Effect.promise(() => {
+      const timer = setInterval(() => connection.interrupt(), 10)
+      return ended.finally(() => clearInterval(timer))
+    })
+  })
+
+export const defaultMegabytes = 128
+
+const options = {
+  autoinstall_known_extensions: "false",
+  autoload_known_extensions: "false",
+  memory_limit: `${defaultMegabytes}MB`,
+  threads: "1"
+}
+
+/** PostgreSQL's rules, where DuckDB has a setting for them. */
+const dialect = `SET TimeZone = 'UTC'; SET Calendar = 'gregorian'; SET integer_division = true;
+  SET default_null_order = 'nulls_last_on_asc_first_on_desc'; SET ieee_floating_point_ops = false`
+
+/** Must come before DuckDB sees a query, because it reads files already when it prepares one. */
+export const seal = "SET enable_external_access = false; SET lock_configuration = true"
+
+/** Opens an empty database until the scope closes. What exceeds its memory goes to a private folder. */
+export const open = Effect.gen(function* () {
+  const driver = yield* Effect.promise(importDriver)
+  if (typeof driver === "string")
+    return yield* refuse(`\`weft query\` ${driver}. Nothing was read. Run: npm install @duckdb/node-api@2.0.0-r.1`)
+  // The package prints times with the offset that this machine has today, whatever the setting says.
+  driver.DuckDBTimestampTZValue.timezoneOffsetInMinutes = 0
+  const folder = yield* privateFolder(tmpdir())
+  const connect = async () => {
+    const instance = await driver.DuckDBInstance.create(":memory:", { ...options, temp_directory: folder })
+    const connection = await instance.connect()
+    await connection.run(`${dialect}; CREATE SCHEMA stored`)
+    return { connection, instance }
+  }
+  const { connection } = yield* Effect.acquireRelease(
+    Effect.catch(Effect.tryPromise({ try: connect, catch: messageOf }), (why) => refuse(`DuckDB can't start: ${why}`)),
+    ({ connection, instance }) => Effect.sync(() => (connection.closeSync(), instance.closeSync()))
+  )
+  return { connection, driver } satisfies Database
+})
