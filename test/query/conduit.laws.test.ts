@@ -107,16 +107,16 @@ const questionsOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<reado
       topOf(countsOf(articles.map(({ authorId }) => nameOf(authorId))), 5)
     ],
     [
-      "SELECT strftime('%Y-%m', createdAt), count(*) FROM articles GROUP BY 1 ORDER BY 1",
+      "SELECT strftime(createdAt, '%Y-%m'), count(*) FROM articles GROUP BY 1 ORDER BY 1",
       countsOf(articles.map(({ createdAt }) => DateTime.formatIso(createdAt).slice(0, 7)))
     ],
     [
-      "SELECT tag.value, count(*) FROM articles, json_each(tagList) AS tag GROUP BY 1 ORDER BY 1",
+      "SELECT tag, count(*) FROM articles, unnest(tagList) AS t(tag) GROUP BY 1 ORDER BY 1",
       countsOf(articles.flatMap(({ tagList }) => tagList))
     ],
     [
-      `SELECT slug, unixepoch(createdAt) FROM articles
-       WHERE createdAt >= '2024-02-10 12:00:00' AND createdAt < datetime('2024-02-10 12:00', '+1 day')
+      `SELECT slug, floor(epoch(createdAt)) FROM articles
+       WHERE createdAt >= '2024-02-10 12:00:00' AND createdAt < timestamptz '2024-02-10 12:00:00' + interval '1 day'
        ORDER BY createdAt DESC`,
       articles
         .filter(({ createdAt }) => millis(createdAt) >= noon && millis(createdAt) < noon + 24 * hourMillis)
@@ -125,7 +125,7 @@ const questionsOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<reado
     ],
     [
       `SELECT date(a.createdAt), count(*) FROM comments c JOIN articles a ON a.id = c.key1
-       WHERE c.createdAt < datetime(a.createdAt, '+12 hours', 'subsec') GROUP BY 1 ORDER BY 1`,
+       WHERE c.createdAt < a.createdAt + interval '12 hours' GROUP BY 1 ORDER BY 1`,
       countsOf(
         comments
           .map(([[id], comment]) => [articleOf(id).createdAt, comment.createdAt] as const)
@@ -150,7 +150,7 @@ const questionsOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<reado
     ],
     [
       `SELECT username, bio, count(userId) FROM users LEFT JOIN logins ON userId = users.id
-       WHERE email LIKE '%.org' GROUP BY 1 ORDER BY 1`,
+       WHERE email LIKE '%.org' GROUP BY 1, 2 ORDER BY 1`,
       byFirst(
         users
           .filter(({ email }) => email.endsWith(".org"))

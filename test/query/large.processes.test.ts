@@ -8,7 +8,10 @@ import { type ChildProcess, fork, spawn } from "node:child_process"
 import { once } from "node:events"
 import { mkdirSync, readdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
+import { Effect, Schema } from "effect"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { DMap, Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { temporaryDirectory, until } from "../../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
@@ -26,7 +29,7 @@ const reportPeak = `data:text/javascript,process.on("exit", () => console.error(
 
 /** Starts `weft query`. `folder` gets its temporary files. */
 const start = (address: string, folder: string, ...args: ReadonlyArray<string>) => {
-  const env = { ...process.env, WEFT_STORE: address, SQLITE_TMPDIR: folder }
+  const env = { ...process.env, WEFT_STORE: address, TMPDIR: folder }
   const child = spawn(process.execPath, ["--no-warnings", "--import", reportPeak, program, "query", ...args], { env })
   onTestFinished(() => void child.kill("SIGKILL"))
   const ended = Promise.all([child.stderr.toArray(), once(child, "exit")]).then(([parts, [code, signal]]) => {
@@ -67,7 +70,7 @@ const besideWriter = async (address: string, name: string) => {
   process.stdout.write(
     `${name}: ${Math.round(seconds)} s, ${Math.round(megabytes)} MB. The longest of ${writes} writes took ${Math.round(longestMillis)} ms\n`
   )
-  expect(megabytes).toBeLessThan(400)
+  expect(megabytes).toBeLessThan(500)
   expect(longestMillis).toBeLessThan(1000)
 }
 
@@ -77,28 +80,41 @@ it(`${subject}, on a file`, { timeout }, () => besideWriter(`file:${join(directo
 
 onPostgres("on PostgreSQL", ({ address }) => it(subject, { timeout }, () => besideWriter(address(), "postgres")))
 
+it("reads values of 1 MB, beyond its usual memory", { timeout }, async () => {
+  const [path, size] = [join(directory, "wide.weft"), 200]
+  const value = Schema.Struct({ text: Schema.String, nested: Schema.Array(Schema.String) })
+  const half = (i: number) => String(i).padEnd(500_000, "x")
+  const wide = DMap.make("wide", { key: Schema.Int, value })
+  const fill = Effect.forEach(Array(size).keys(), (i) => wide.set(i, { text: half(i), nested: [half(i)] }))
+  await Effect.runPromise(Effect.provide(fill, Store.layer(FileBackend.layer({ path }))))
+  const [folder, sql] = [newFolder("wide"), "SELECT sum(length(text) + length(nested[1])) AS n FROM wide"]
+  const { child, ended } = start(`file:${path}`, folder, sql, "--csv", "--to", join(folder, "copy"))
+  expect((await child.stdout.toArray()).join(""), (await ended).errors).toBe(`n\n${size * 1_000_000}\n`)
+})
+
 describe("a query that is stopped", { timeout }, () => {
   const address = `file:${join(directory, "small.weft")}`
-  const endless = "WITH RECURSIVE n(i) AS (SELECT count(*) FROM orders UNION ALL SELECT i + 1 FROM n) SELECT i FROM n"
+  const endless = "SELECT i FROM range(1000000000000000) n(i), (SELECT count(*) FROM orders)"
 
   beforeAll(async () => {
     const writer = fork(join(import.meta.dirname, "writer.ts"), [address, "10000"])
     await nextMessage(writer).finally(() => writer.kill("SIGKILL"))
   }, timeout)
 
-  it("ends at Ctrl-C while SQLite computes a row, and leaves no file", async () => {
+  it("ends at Ctrl-C while DuckDB computes a row, and leaves no file", async () => {
     const folder = newFolder("computing")
-    // The first page is printed, and no row follows it.
-    const { child, ended } = start(address, folder, `${endless} WHERE i < 11000`)
+    // The first pages are printed, and no row follows them.
+    const { child, ended } = start(address, folder, `${endless} WHERE i % 1000000000000000 < 3000000`)
     await once(child.stdout, "data")
+    child.stdout.resume()
     child.kill("SIGINT")
-    expect((await ended).signal).toBe("SIGINT")
+    expect((await ended).code).toBe(130)
     expect(readdirSync(folder)).toEqual([])
   })
 
   it("leaves no part of a copy at Ctrl-C", async () => {
     const folder = newFolder("copying")
-    const { child, ended } = start(address, folder, `${endless} WHERE i < 0`, "--to", join(folder, "copy"))
+    const { child, ended } = start(address, folder, `${endless} WHERE sin(i) > 2`, "--to", join(folder, "copy"))
     await until("the copy has begun", async () => readdirSync(folder)[0])
     child.kill("SIGINT")
     await ended

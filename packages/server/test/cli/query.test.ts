@@ -2,11 +2,22 @@
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
-import { DatabaseSync } from "node:sqlite"
-import { BigDecimal, DateTime, Duration, Effect, Exit, Option, Redacted, Result, Schema } from "effect"
+import { DuckDBInstance } from "@duckdb/node-api"
+import {
+  BigDecimal,
+  DateTime,
+  Duration,
+  Effect,
+  Exit,
+  Option,
+  Redacted,
+  Result,
+  Schema,
+  SchemaTransformation
+} from "effect"
 import { afterAll, expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { DMap, DQueue, DSet, Migrations, Store } from "@weft/domain"
+import { DMap, DQueue, DSet, Migrations, Partitions, Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
 import { Value } from "@weft/domain/core/values/Value"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
@@ -37,12 +48,29 @@ const storeWith = async (...writes: ReadonlyArray<Effect.Effect<unknown, unknown
   return { file, folder, keys, query, refusal, rows, run }
 }
 
+/** Asks DuckDB itself, as a notebook would. */
+const inDuckDb = async (file: string, sql: string) => {
+  const instance = await DuckDBInstance.create(file)
+  const connection = await instance.connect()
+  const rows = (await connection.runAndReadAll(sql)).getRowObjectsJson()
+  connection.closeSync()
+  instance.closeSync()
+  return rows
+}
+
+const tablesIn = async (file: string) => {
+  const tables: Record<string, unknown> = {}
+  for (const { name } of await inDuckDb(file, "SHOW TABLES"))
+    tables[name as string] = await inDuckDb(file, `FROM "${name as string}"`)
+  return tables
+}
+
 const key = Schema.String
 const decimal = BigDecimal.fromStringUnsafe
 const users = DMap.make("users", { key, value: Schema.Struct({ name: Schema.String, age: Schema.Int }) })
 const ada = users.set("ada", { name: "Ada", age: 36 })
 
-it("each encoding of a date compares with literals and SQLite's functions, at any depth", async () => {
+it("each encoding of a date compares with literals and functions, at any depth", async () => {
   const Times = Schema.Struct({
     date: Schema.Date,
     dateText: Schema.DateFromString,
@@ -78,27 +106,93 @@ it("each encoding of a date compares with literals and SQLite's functions, at an
     DMap.make("deep", { key, value: Schema.Record(key, Schema.Array(Times)) }).set("a", { all: [times] }),
     DMap.make("results", { key, value: Schema.Result(Schema.Date, key) }).set("a", Result.succeed(date))
   )
-  const expected = Object.fromEntries(Object.keys(times).map((name) => [name, "2024-03-01 10:00:00"]))
-  expect(await rows("SELECT * FROM flat WHERE key = datetime('2024-03-01T11:00+01:00')")).toEqual([
-    { key: "2024-03-01 10:00:00", ...expected }
+  const text = "2024-03-01 10:00:00+00"
+  const plain = Object.keys(times).filter((name) => name !== "union" && name !== "never")
+  const mixed = { union_text: null, union_date: text, never_text: null, never_date: text }
+  const expected = { ...Object.fromEntries(plain.map((name) => [name, text])), ...mixed }
+  expect(await rows("SELECT * FROM flat WHERE key = '2024-03-01T11:00:00+01:00'")).toEqual([{ key: text, ...expected }])
+  expect(await rows("SELECT success FROM results")).toEqual([{ success: text }])
+  expect(await rows("SELECT value FROM deep WHERE value['all'][1].http > '2024-03-01T09:00:00Z'")).toEqual([
+    { value: { all: [expected] } }
   ])
-  expect(await rows("SELECT success FROM results")).toEqual([{ success: "2024-03-01 10:00:00" }])
-  expect(await rows("SELECT value FROM deep")).toEqual([{ value: { all: [expected] } }])
 })
 
-it("dates sort by time, and a literal in another format is refused", async () => {
-  const events = DMap.make("events", { key: Schema.Int, value: Schema.Struct({ at: Schema.Date }) })
-  const times = [-8.64e15, -1, 0, 1, 1000, Date.parse("2024-03-01T10:00Z"), 8.64e15]
-  const { keys, query, refusal } = await storeWith(events.setMany(times.map((at, i) => [-i, { at: new Date(at) }])))
-  expect(await keys("SELECT -key AS key FROM events ORDER BY at")).toEqual([0, 1, 2, 3, 4, 5, 6])
-  expect((await query("SELECT at FROM events")).errors).toContain("events.at has 2 dates outside the years 0 to 9999")
-  expect(await refusal("SELECT key FROM events WHERE at > '2024-03-01T10:00:00+01:00'")).toContain(
-    "Write '2024-03-01 09:00:00'"
+it("all dates of JavaScript sort by time, and one that can't be parsed is NULL, with a note", async () => {
+  const value = Schema.Struct({ time: Schema.Date, all: Schema.Array(Schema.Date) })
+  const times = [-8.64e15, -7e13, -1, 0, 1, 1000, Date.parse("2024-03-01T10:00Z"), 8.64e15].map((at) => new Date(at))
+  const own = SchemaTransformation.transform({ decode: () => new Date(0), encode: () => "the first day" })
+  const { keys, query } = await storeWith(
+    DMap.make("events", { key: Schema.Int, value }).setMany(times.map((time, i) => [-i, { time, all: [time] }])),
+    DMap.make("own", { key, value: key.pipe(Schema.decodeTo(Schema.Date, own)) }).set("a", new Date(0))
   )
-  for (const time of ["'2024-03-01 09:00:00'", "'2024-03-01 09:00'", "'2024-03-01'", "datetime('2024-03-01T09:00Z')"]) {
-    expect(await keys(`SELECT key FROM events WHERE at > ${time} ORDER BY at`)).toEqual([-5, -6])
+  expect(await keys("SELECT -key AS key FROM events WHERE time = events.all[1] ORDER BY time")).toEqual([
+    ...times.keys()
+  ])
+  expect(await query("SELECT value FROM own")).toMatchObject({
+    printed: "value\nNULL",
+    errors: expect.stringContaining("own.value has 1 value in a form that only your application can read")
+  })
+})
+
+it("a field with several types has a column for each, and none for all", async () => {
+  const Size = Schema.Union([Schema.Number, key])
+  const sizes = DMap.make("sizes", { key, value: Schema.Struct({ size: Size, any: Schema.Json }) })
+  const { keys, query, refusal, rows } = await storeWith(
+    sizes.setMany([10, 9, "8"].map((size, i) => ["abc"[i]!, { size, any: size }])),
+    DMap.make("changed", { key, value: Schema.Struct({ n: key }) }).set("old", { n: "9" }),
+    DMap.make("changed", {
+      key,
+      value: Schema.Struct({ n: Schema.Int }),
+      migrations: [DMap.migration(Schema.Struct({ n: key }), ({ n }) => ({ n: Number(n) }))]
+    }).set("new", { n: 10 })
+  )
+  expect(await refusal("SELECT key FROM sizes ORDER BY size")).toContain("size_number DOUBLE, size_text VARCHAR")
+  expect(await keys("SELECT key FROM sizes ORDER BY size_number")).toEqual(["b", "a", "c"])
+  expect(await rows("SELECT n_number, n_text FROM changed")).toEqual([
+    { n_number: 10, n_text: null },
+    { n_number: null, n_text: "9" }
+  ])
+  expect((await query('SELECT key FROM sizes ORDER BY "any"')).errors).toContain("(x->>'$')::numeric")
+  expect(await keys(`SELECT key FROM sizes ORDER BY ("any"->>'$')::numeric`)).toEqual(["c", "b", "a"])
+})
+
+it("nested values keep their types and contents, decoded or through JSON", async () => {
+  interface Tree {
+    readonly below: ReadonlyArray<Tree>
   }
-  expect(await keys("SELECT key FROM events WHERE at = CAST('2024-03-01T10:00Z' AS TEXT)")).toEqual([])
+  const Tree = Schema.Struct({ below: Schema.Array(Schema.suspend((): Schema.Codec<Tree> => Tree)) })
+  const fields = { bytes: Schema.Uint8Array, text: key, none: Schema.optional(key), by: Schema.Record(key, Schema.Int) }
+  const value = Schema.Struct({
+    direct: Schema.Struct(fields),
+    viaJson: Schema.Struct({ ...fields, set: Schema.ReadonlySet(Schema.BigInt), any: Schema.Json }),
+    tree: Tree
+  })
+  const plain = { bytes: Uint8Array.of(0, 92, 255), text: `'"\\\0é`, by: { "a'b": 1, "": 2 } }
+  const tree = { below: [{ below: [{ below: [] }] }] }
+  const { rows } = await storeWith(
+    DMap.make("map", { key, value }).set("a", {
+      direct: plain,
+      viaJson: { ...plain, set: new Set([7n]), any: { a: [1] } },
+      tree
+    })
+  )
+  const shown = { ...plain, bytes: "AFz/", none: null }
+  expect(await rows("SELECT *, (1, 'a') AS pair FROM map")).toEqual([
+    { key: "a", direct: shown, viaJson: { ...shown, set: [7], any: { a: [1] } }, tree, pair: [1, "a"] }
+  ])
+})
+
+it("a query gets the columns that it uses without their names", async () => {
+  const { rows } = await storeWith(ada)
+  for (const sql of [
+    "SELECT #2 AS a FROM users",
+    "SELECT b AS a FROM users u(k, b)",
+    "SELECT (to_json(u)->>('a' || 'ge'))::int AS a FROM users u",
+    "SELECT max(COLUMNS('^ag')) AS a FROM users",
+    "SELECT 36 * count(*) AS a FROM users"
+  ]) {
+    expect(await rows(sql), sql).toEqual([{ a: 36 }])
+  }
 })
 
 it("a value is read as its own member of a union, whatever tells the members apart", async () => {
@@ -118,7 +212,7 @@ it("a value is read as its own member of a union, whatever tells the members apa
     trailing: Schema.TupleWithRest(Schema.Tuple([key]), [Schema.Date, key]),
     exits: Schema.Array(Schema.Exit(Schema.Date, Schema.BigInt, Schema.Defect()))
   })
-  const [date, text] = [new Date(0), "1970-01-01 00:00:00"]
+  const [date, text] = [new Date(0), "1970-01-01 00:00:00+00"]
   const { rows } = await storeWith(
     DMap.make("map", { key, value }).set("a", {
       flagged: { isDone: true, at: date },
@@ -130,45 +224,13 @@ it("a value is read as its own member of a union, whatever tells the members apa
   )
   expect(await rows("SELECT * FROM map")).toMatchObject([
     {
-      flagged: { at: text },
-      numbered: { amount: 7 },
-      tagged: ["at", text],
-      trailing: ["a", text, text, date.toISOString()],
+      flagged: { at_date: text, at_number: null },
+      numbered: { amount_bigint: 7, amount_text: null },
+      tagged: [{ text: "at" }, { date: text }],
+      trailing: [{ text: "a" }, { date: text }, { date: text }, { text: date.toISOString() }],
       exits: [{ value: text }, { cause: [{ error: 7 }] }]
     }
   ])
-})
-
-it("refuses to compare a date with what is none, and gives advice that works", async () => {
-  const value = Schema.Struct({ at: Schema.DateFromMillis, note: key })
-  const iso = "2024-03-01T10:00:00Z"
-  const { keys, refusal } = await storeWith(
-    DMap.make("events", { key, value }).set("a", { at: new Date(iso), note: iso })
-  )
-  const where = (condition: string) => `SELECT key, at FROM events WHERE ${condition}`
-  for (const [wrong, advice, right] of [
-    ["at < unixepoch()", "unixepoch(at)", "unixepoch(at) < unixepoch('2025-01-01')"],
-    ['events."at"=1709287200000', "unixepoch(at)", "unixepoch(at) = 1709287200"],
-    ["at = '2024-03-01'", "date(at)", "date(at) = '2024-03-01'"],
-    ["at BETWEEN '2024-02-01' AND '2024-03-01'", "date(at)", "date(at) BETWEEN '2024-02-01' AND '2024-03-01'"],
-    ["at <= '2024-03-01 10:00'", "'2024-03-01 10:00:00'", "at <= '2024-03-01 10:00:00'"],
-    ["at > '2024-03-01T09'", "'2024-03-01 09'", "at > '2024-03-01 09'"],
-    ["at LIKE '2024-03-01T%'", "'2024-03-01 %'", "at LIKE '2024-03-01 %'"],
-    ["at > '2024-03-01 10:30:00+0100'", "'2024-03-01 09:30:00'", "at > '2024-03-01 09:30:00'"]
-  ] as const) {
-    expect(await refusal(where(wrong))).toContain(advice)
-    expect(await keys(where(right))).toEqual(["a"])
-  }
-  expect(await refusal(`WITH e(k, t, n) AS (SELECT * FROM events) SELECT k FROM e WHERE t = '${iso}'`)).toContain(
-    "Write"
-  )
-  for (const correct of [
-    where(`note = '${iso}'`),
-    where(`strftime('%Y', at) = strftime('%Y', '${iso}')`),
-    "SELECT key FROM (SELECT key, date(at) AS at FROM events) WHERE at = '2024-03-01'"
-  ]) {
-    expect(await keys(correct)).toEqual(["a"])
-  }
 })
 
 it("no number loses digits, in any format", async () => {
@@ -182,20 +244,22 @@ it("no number loses digits, in any format", async () => {
   ]
   const { keys, query, rows } = await storeWith(
     numbers.setMany(values.map((value, i) => ["abc"[i]!, value])),
-    lists.set(decimal("-1.25"), values)
+    lists.set(decimal("-1.25"), values),
+    DMap.make("huge", { key, value: Schema.BigInt }).set("a", 10n ** 38n)
   )
   const expected = [
     { big: "9223372036854775807", exact: 19.99, real: 0.30000000000000004 },
-    { big: "18446744073709551617", exact: "1.234567890123456789e-1", real: null },
+    { big: "18446744073709551617", exact: "0.1234567890123456789", real: "NaN" },
     { big: 9, exact: 5, real: "-Infinity" }
   ]
   expect(await rows("SELECT big, exact, real FROM numbers")).toEqual(expected)
   expect(await rows("SELECT * FROM lists")).toEqual([{ key: -1.25, value: expected }])
   const { errors, printed } = await query("SELECT big FROM numbers", "--csv")
   expect(printed).toBe("big\n9223372036854775807\n18446744073709551617\n9")
-  expect(errors).toMatch(/numbers.big has 1 number with more digits.*numbers.exact has 1 .*numbers.real has 1 NaN/s)
-  expect(await keys("SELECT key FROM numbers ORDER BY CAST(exact AS REAL)")).toEqual(["b", "c", "a"])
-  expect(await rows("SELECT value->>'$[0].big' - 9223372036854775800 AS rest FROM lists")).toEqual([{ rest: 7 }])
+  expect(errors).toBe("")
+  expect(await keys("SELECT key FROM numbers ORDER BY exact")).toEqual(["b", "c", "a"])
+  expect(await rows("SELECT value[1].big - 9223372036854775800 AS rest FROM lists")).toEqual([{ rest: 7 }])
+  expect((await query("SELECT value FROM huge")).errors).toContain("need more than 38 digits")
 })
 
 it("numbers that are stored as text compare as numbers", async () => {
@@ -218,7 +282,7 @@ it("keys, unions, absent fields and values that are no struct become columns", a
   ])
   const shapes = DMap.make("shapes", { key: Schema.Tuple([key, Schema.BigInt]), value: Schema.Option(Shape) })
   const Login = Schema.Struct({ key, by: Schema.Option(Schema.TaggedStruct("None", {})), lasts: Schema.Duration })
-  const { query, rows } = await storeWith(
+  const { rows } = await storeWith(
     shapes.set(["a", 1n], Option.some({ _tag: "Circle", size: 2.5, isRound: true })),
     shapes.set(["a", 2n], Option.some({ _tag: "Text", size: "007", bytes: Uint8Array.of(1, 2) })),
     shapes.set(["b", 3n], Option.none()),
@@ -232,16 +296,13 @@ it("keys, unions, absent fields and values that are no struct become columns", a
     DSet.make("tags", { value: key }).add("new")
   )
   expect(await rows("SELECT * FROM shapes")).toEqual([
-    { key1: "a", key2: 1, _tag: "Circle", isRound: 1, size: 2.5, bytes: null },
-    { key1: "a", key2: 2, _tag: "Text", isRound: null, size: "007", bytes: "AQI=" },
-    { key1: "b", key2: 3, _tag: null, isRound: null, size: null, bytes: null }
+    { key1: "a", key2: 1, _tag: "Circle", isRound: true, size_number: 2.5, size_text: null, bytes: null },
+    { key1: "a", key2: 2, _tag: "Text", isRound: null, size_number: null, size_text: "007", bytes: "AQI=" },
+    { key1: "b", key2: 3, _tag: null, isRound: null, size_number: null, size_text: null, bytes: null }
   ])
   expect(await rows("SELECT * FROM logins")).toEqual([{ _key: "k", key: "field", by: { _tag: "None" }, lasts: 2000 }])
   expect(await rows("SELECT * FROM texts, tags")).toEqual([{ key: 1, value: "one", "key:1": "new" }])
-  expect(await query("SELECT hex(CAST(value AS BLOB)) AS bytes FROM zeros")).toMatchObject({
-    printed: "bytes\n610062",
-    errors: expect.stringContaining("zeros.value has 1 string with a zero character")
-  })
+  expect(await rows("SELECT value FROM zeros")).toEqual([{ value: "a\0b" }])
 })
 
 it("a wrong name gets the right ones, and never reads something else", async () => {
@@ -249,44 +310,44 @@ it("a wrong name gets the right ones, and never reads something else", async () 
   const { query, refusal, rows } = await storeWith(
     ada,
     DMap.make("shop/orders", { key, value: odd }).set("a", { id: 1, ID: 2, order: 3, 'a "b"': 4 }),
-    ...["Twin", "twin", "sqlite_x"].map((name) => DMap.make(name, { key, value: key }).set("name", name)),
+    ...["Twin", "twin"].map((name) => DMap.make(name, { key, value: key }).set("name", name)),
     DQueue.make("inbox", { value: key }).offer("hello")
   )
-  expect(await refusal("SELECT * FROM twin")).toContain(
-    'The tables are Twin_1, "shop/orders", _sqlite_x, twin_2, users.'
-  )
+  expect(await refusal("SELECT * FROM twin")).toContain('The tables are Twin_1, "shop/orders", twin_2, users.')
   expect(await refusal("SELECT * FROM inbox")).toContain("inbox is a DQueue, and only maps and sets are tables.")
-  expect(await refusal('SELECT "nmae" FROM users')).toContain("users has the columns key, age, name.")
-  expect(await refusal('SELECT id FROM "shop/orders"')).toContain('key, ID_1, "a ""b""", id_2, "order".')
-  expect(await refusal("SELECT order FROM shop/orders")).toContain('need double quotes: "shop/orders", "order".')
+  expect(await refusal('SELECT "nmae" FROM users')).toContain(
+    "users has the columns key VARCHAR, age BIGINT, name VARCHAR."
+  )
+  expect(await refusal('SELECT id FROM "shop/orders"')).toContain('ID_1 BIGINT, "a ""b""" BIGINT, id_2 BIGINT')
+  expect(await refusal("SELECT order FROM shop/orders")).toContain("needs double quotes")
   expect(await rows('SELECT id_2, "a ""b""" AS b, value FROM "shop/orders", twin_2')).toEqual([
     { id_2: 1, b: 4, value: "twin" }
   ])
-  expect((await query()).printed).toMatch(/^shop\/orders +id_2 +integer +the field "id"$/m)
+  expect((await query()).printed).toMatch(/^shop\/orders +id_2 +BIGINT +the field "id"$/m)
 })
 
-it("only one SELECT runs", async () => {
-  const { folder, refusal, rows } = await storeWith(ada)
+it("only one SELECT runs, and it can't reach a file", async () => {
+  const { file, folder, refusal, rows } = await storeWith(ada)
   const other = path.join(folder, "other")
-  const writes = ["DELETE FROM users", "WITH a AS (SELECT 1) DELETE FROM users", "PRAGMA page_size", "", "users"]
-  for (const sql of [...writes, `ATTACH '${other}' AS other`, `VACUUM INTO '${other}'`]) {
-    expect(await refusal(sql)).toContain("runs only a SELECT")
-  }
-  expect(await refusal(`SELECT 1; ATTACH '${other}' AS other`)).toContain("several statements")
+  const writes = ["DELETE FROM users", "SET threads = 2", "", "INSTALL httpfs", `SELECT 1; ATTACH '${other}' AS other`]
+  for (const sql of [...writes, `COPY users TO '${other}'`])
+    expect(await refusal(sql)).toContain("runs only one SELECT")
+  for (const from of [`read_blob('${file}')`, `glob('${root}/*')`])
+    expect(await refusal(`SELECT * FROM ${from}`)).toContain("disabled by configuration")
   expect(await refusal("SELECT * FROM users WHERE name = $name")).toContain("has a parameter")
-  expect(await refusal("SELECT json(name) FROM users")).toContain("The query has failed: malformed JSON")
+  expect(await refusal("SELECT name::int FROM users")).toContain("The query has failed: Conversion Error")
   expect(fs.readdirSync(folder)).toEqual([])
-  expect(await rows("; /* a */ SELECT ';' AS a FROM users; -- b")).toEqual([{ a: ";" }])
+  expect(await rows("/* a */ SELECT ';' AS a FROM users; -- b")).toEqual([{ a: ";" }])
 })
 
 it("prints a table or CSV, with one header for many pages", async () => {
   const { query } = await storeWith(ada)
-  const sql = `SELECT name, NULL AS name, '' AS empty, 'a,"b"' || char(10) AS text FROM users`
+  const sql = `SELECT name, NULL AS name, '' AS empty, 'a,"b"' || chr(10) AS text FROM users`
   expect((await query(sql)).printed).toBe('name  name  empty  text\nAda   NULL         a,"b"\\u000a')
   expect((await query(sql, "--csv")).printed).toBe('name,name:1,empty,text\nAda,,"","a,""b""\n"')
   expect((await query("SELECT age FROM users WHERE 0")).printed).toBe("age")
-  const many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000) SELECT i FROM n"
-  expect((await query(many)).printed.split("\n")).toEqual(["i", ...Array.from({ length: 2000 }, (_, i) => `${i + 1}`)])
+  const many = "SELECT i FROM generate_series(1, 3000) n(i)"
+  expect((await query(many)).printed.split("\n")).toEqual(["i", ...Array.from({ length: 3000 }, (_, i) => `${i + 1}`)])
 })
 
 it("without --reveal, no secret reaches the output or a file", async () => {
@@ -312,14 +373,13 @@ it("without --reveal, no secret reaches the output or a file", async () => {
     DMap.make("pins", { key, value: Before }).set("a", { pin: "1234" }),
     DSet.make("tokens", { value: Secret }).add(secret(7))
   )
-  const mask = { $weft: "redacted" }
-  expect(await rows("SELECT * FROM accounts")).toMatchObject([
-    { key1: "a", key2: mask, name: "A", pin: mask, cards: [{ bank: "B", number: mask }] },
-    { key1: "b", key2: mask, pin: mask }
+  expect(await rows("SELECT * FROM accounts")).toEqual([
+    { key1: "a", name: "A", cards: [{ bank: "B" }], _schema: 2 },
+    { key1: "b", name: null, cards: null, _schema: 1 }
   ])
   const secretsIn = async (name: string, ...flags: ReadonlyArray<string>) => {
     await query("--to", path.join(folder, name), ...flags)
-    return new Set(fs.readFileSync(path.join(folder, name), "latin1").match(/secret\d/g)).size
+    return new Set(JSON.stringify(await tablesIn(path.join(folder, name))).match(/secret\d/g)).size
   }
   expect([await secretsIn("hidden"), await secretsIn("revealed", "--reveal")]).toEqual([0, 7])
   for (const sql of [
@@ -329,17 +389,16 @@ it("without --reveal, no secret reaches the output or a file", async () => {
     "SELECT name FROM pins NATURAL JOIN accounts",
     "WITH every AS (SELECT * FROM accounts) SELECT pin FROM every"
   ]) {
-    expect(await refusal(sql)).toContain("accounts.pin is Redacted")
+    expect(await refusal(sql)).toMatch(/accounts.(pin|key2) is Redacted|pin .Redacted: needs --reveal/)
   }
   for (const sql of [
-    "SELECT key FROM pins WHERE pin NOT IN tokens",
     "SELECT key FROM pins WHERE pin IN (SELECT * FROM tokens)",
     "SELECT pin FROM pins EXCEPT SELECT * FROM tokens",
     "WITH t(text) AS (SELECT * FROM tokens) SELECT count(*) FROM t WHERE text LIKE 's%'"
   ]) {
     expect(await refusal(sql)).toContain("tokens.key is Redacted")
   }
-  expect(await rows("SELECT name FROM accounts NATURAL JOIN (SELECT 'a' AS key1)")).toEqual([{ name: "A" }])
+  expect(await rows("SELECT key FROM pins WHERE EXISTS (SELECT 1 FROM tokens)")).toEqual([{ key: "a" }])
   expect(await rows("SELECT pins.pin FROM pins, accounts WHERE name = 'A'")).toEqual([{ pin: "1234" }])
   expect(await rows("SELECT name FROM accounts WHERE pin = 'secret4'", "--reveal")).toEqual([{ name: "A" }])
   expect((await query("SELECT cards->>'$[0].number' FROM accounts")).errors).toContain("cards has Redacted parts")
@@ -391,18 +450,55 @@ it("leaves out expired entries, and fails at one that can't be decoded", async (
 it("--to keeps the named maps in a private file, and replaces nothing", async () => {
   const others = ["a", "b"].map((name) => DMap.make(name, { key, value: key }).set("k", name))
   const { file, folder, refusal, rows } = await storeWith(ada, ...others)
-  const copy = path.join(folder, "shop.sqlite")
-  const sql = "WITH b AS (SELECT 'b') SELECT name FROM b, USERS WHERE EXISTS (SELECT 1 FROM a)"
+  const copy = path.join(folder, "shop.duckdb")
+  const sql = "WITH c AS (SELECT 'b') SELECT name FROM c, USERS WHERE EXISTS (SELECT 1 FROM a)"
   expect(await rows(sql, "--to", copy)).toEqual([{ name: "Ada" }])
-  const database = new DatabaseSync(copy, { readOnly: true })
-  const tables = database.prepare("SELECT name FROM sqlite_schema WHERE type = 'table'").all()
-  expect(tables.map(({ name }) => name)).toEqual(["a", "users"])
-  expect(database.prepare("SELECT * FROM users").all()).toEqual([{ key: "ada", age: 36, name: "Ada" }])
-  database.close()
+  expect(await tablesIn(copy)).toEqual({
+    a: [{ key: "k", value: "a" }],
+    users: [{ key: "ada", age: "36", name: "Ada" }]
+  })
   expect(fs.statSync(copy).mode & 0o777).toBe(0o600)
   for (const taken of [copy, file]) expect(await refusal(sql, "--to", taken)).toContain("exists already")
   expect(await refusal(sql, "--to", path.join(folder, "no", "file"))).toContain("could not be written")
-  expect(fs.readdirSync(folder)).toEqual(["shop.sqlite"])
+  expect(fs.readdirSync(folder)).toEqual(["shop.duckdb"])
+})
+
+it("--to writes a Parquet file for each map, and removes what a killed command has left", async () => {
+  const value = Schema.Struct({ price: Schema.BigDecimal, days: Schema.Array(Schema.Date) })
+  const { folder, rows } = await storeWith(
+    ada,
+    DMap.make("shop/items", { key, value }).set("a", { price: decimal("1.25"), days: [new Date(0)] })
+  )
+  // No system has so high a process id.
+  const [killed, running] = [2 ** 30, process.ppid].map((pid) => `weft-query-${os.hostname()}-${pid}-abcdef`)
+  for (const name of [killed!, running!]) fs.mkdirSync(path.join(folder, name))
+  await rows("--to", `${folder}/all/`)
+  expect(fs.readdirSync(folder)).toEqual(["all", running])
+  expect(fs.readdirSync(`${folder}/all`)).toEqual(["shop%2Fitems.parquet", "users.parquet"])
+  expect(fs.statSync(`${folder}/all`).mode & 0o777).toBe(0o700)
+  expect(
+    await inDuckDb(":memory:", `SELECT price, year(days[1] + INTERVAL 9 DAY) AS y FROM '${folder}/all/shop*.parquet'`)
+  ).toEqual([{ price: "1.25", y: "1970" }])
+})
+
+it("--module covers all partitions, whose Schemas may differ, and says that this is no snapshot", async () => {
+  const folder = fs.mkdtempSync(path.join(root, "partitions-"))
+  const backend = (index: number) => FileBackend.layer({ path: path.join(folder, `${index}.weft`) })
+  class Shop extends Partitions.Service<Shop>()("Shop", { count: 3, backend }) {}
+  await Effect.runPromise(Effect.provide(Shop.all(Effect.void), Shop.layer))
+  const value = Schema.Struct({ name: Schema.Redacted(key), age: Schema.Int })
+  const writes = [ada, DMap.make("users", { key, value }).set("bob", { name: Redacted.make("Bob"), age: 41 })]
+  for (const [i, write] of writes.entries()) await Effect.runPromise(Effect.provide(write, Store.layer(backend(i + 1))))
+  // A module in a temporary folder can't import Weft, so it gets the class from this test.
+  Object.assign(globalThis, { [folder]: Shop })
+  fs.writeFileSync(path.join(folder, "shop.mjs"), `export const Shop = globalThis[${JSON.stringify(folder)}]`)
+  expect(await runWeft({})("query", "SELECT * FROM users", "--csv", "--module", path.join(folder, "shop.mjs"))).toEqual(
+    {
+      printed: "key,age,_schema,_partition\nada,36,1,1\nbob,41,2,2",
+      errors: expect.stringContaining("no snapshot"),
+      exitCode: 0
+    }
+  )
 })
 
 it("prints what docs/operations/query.md shows", async () => {

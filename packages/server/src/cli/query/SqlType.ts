@@ -109,21 +109,17 @@ const scalars = {
   real: "DOUBLE",
   boolean: "BOOLEAN",
   date: "TIMESTAMPTZ",
-  bytes: "BLOB",
   any: "JSON",
   hidden: ""
 }
 
 /** Returns a type as SQL. `nameOf` writes the name of a field. */
-export const sqlOf = (type: SqlType, nameOf = written): string => {
-  if ("fields" in type)
-    return `STRUCT(${type.fields
-      .filter(isShown)
-      .map((field) => `${nameOf(field.name)} ${sqlOf(field.type, nameOf)}`)
-      .join(", ")})`
-  if ("of" in type)
-    return type.is === "list" ? `${sqlOf(type.of, nameOf)}[]` : `MAP(VARCHAR, ${sqlOf(type.of, nameOf)})`
-  if (!("whole" in type)) return scalars[type.is]
+export const sqlOf = (type: SqlType, nameOf = written, bytes = "BLOB"): string => {
+  const below = (inner: SqlType) => sqlOf(inner, nameOf, bytes)
+  const declared = (field: Field) => `${nameOf(field.name)} ${below(field.type)}`
+  if ("fields" in type) return `STRUCT(${type.fields.filter(isShown).map(declared).join(", ")})`
+  if ("of" in type) return type.is === "list" ? `${below(type.of)}[]` : `MAP(VARCHAR, ${below(type.of)})`
+  if (!("whole" in type)) return type.is === "bytes" ? bytes : scalars[type.is]
   if (type.whole + type.scale > maxDigits) return "DOUBLE"
   return type.is === "bigint" && type.whole <= 18 ? "BIGINT" : `DECIMAL(${maxDigits}, ${type.scale})`
 }

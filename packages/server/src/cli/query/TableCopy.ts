@@ -25,7 +25,7 @@ const increment = <K>(counts: Map<K, number>, key: K): void => void counts.set(k
 /** The kind of value that each type takes, unless that has the name of the type. */
 const kinds: Partial<Record<SqlType["is"], string>> = { integer: "number", real: "number", map: "struct" }
 
-const isStoredAsText = (type: SqlType): boolean => "whole" in type || "of" in type || "fields" in type
+const isNested = (type: SqlType): boolean => "of" in type || "fields" in type
 
 const ownOf = ({ kinds }: Field, value: Plain): Plain =>
   kinds === undefined || value === hidden || kinds.includes(kindOf(value)) ? value : null
@@ -58,7 +58,9 @@ export class TableCopy {
   /** All methods throw the errors of DuckDB. */
   async begin(): Promise<void> {
     const { connection } = this.database
-    const declared = this.columns.map(({ type }, i) => `c${i} ${isStoredAsText(type) ? "VARCHAR" : sqlOf(type)}`)
+    const declared = this.columns.map(
+      ({ type }, i) => `c${i} ${isNested(type) || "whole" in type ? "VARCHAR" : sqlOf(type)}`
+    )
     await connection.run(`CREATE TABLE stored.${quoted(this.table.name)} (${declared.join() || "_ BOOLEAN"})`)
     this.appender = await connection.createAppender(this.table.name, "stored")
   }
@@ -82,9 +84,10 @@ export class TableCopy {
   /** Makes the view. A table needs a column, so one without any gets `_`. */
   async finish(): Promise<void> {
     this.appender.closeSync()
+    // A cast from JSON would take the escapes of bytes for the bytes themselves, so they pass through text.
+    const fromJson = (type: SqlType) => (isNested(type) ? `::JSON::${sqlOf(type, quoted, "VARCHAR")}` : "")
     const casts = this.columns.map(
-      ({ name, type }, i) =>
-        `c${i}${"of" in type || "fields" in type ? "::JSON" : ""}::${sqlOf(type, quoted)} AS ${quoted(name)}`
+      ({ name, type }, i) => `c${i}${fromJson(type)}::${sqlOf(type, quoted)} AS ${quoted(name)}`
     )
     const name = quoted(this.table.name)
     await this.database.connection.run(`CREATE VIEW main.${name} AS SELECT ${casts.join() || "_"} FROM stored.${name}`)
@@ -118,8 +121,8 @@ export class TableCopy {
     // `appendTimestampTZ` keeps memory for each value. The session is in UTC, so this gives the same time.
     if (type.is === "date")
       return appender.appendTimestamp(this.database.driver.timestampValue(BigInt((value as Date).getTime()) * 1000n))
-    const isNested = type.is !== "text" && type.is !== "bytes"
-    const long = "whole" in type ? this.digitsOf(type, value) : isNested ? this.jsonOf(type, value) : value
+    const isJson = type.is !== "text" && type.is !== "bytes"
+    const long = "whole" in type ? this.digitsOf(type, value) : isJson ? this.jsonOf(type, value) : value
     this.bytes += Buffer.byteLength(long as string | Uint8Array)
     return typeof long === "string" ? appender.appendVarchar(long) : appender.appendBlob(long as Uint8Array)
   }

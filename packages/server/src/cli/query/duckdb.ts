@@ -51,7 +51,7 @@ const dialect = `SET TimeZone = 'UTC'; SET Calendar = 'gregorian'; SET integer_d
   SET default_null_order = 'nulls_last_on_asc_first_on_desc'; SET ieee_floating_point_ops = false`
 
 /** Must come before DuckDB sees a query, because it reads files already when it prepares one. */
-export const seal = "SET enable_external_access = false; SET lock_configuration = true"
+export const seal = "SET enable_external_access = false"
 
 /** Opens an empty database until the scope closes. What exceeds its memory goes to a private folder. */
 export const open = Effect.gen(function* () {

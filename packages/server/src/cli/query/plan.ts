@@ -60,10 +60,10 @@ const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): 
   return undefined
 }
 
-/** Returns what a query names, or else why it is refused. `database` must be empty. */
+/** Returns what a query names, or else why it is refused. `database` must be empty, and can reach no file afterwards. */
 export const plan = async (database: Database, catalog: Catalog, sql: string): Promise<ReadonlyArray<Use> | string> => {
   const { connection } = database
-  await connection.run(seal)
+  await connection.run(`${seal}; BEGIN`)
   // This only parses, and takes only SELECT. `getTableNames` finds no table in a query with USING.
   const parsed = await connection.runAndReadAll("SELECT json_serialize_sql($1::VARCHAR)", [sql])
   const tree: Node = JSON.parse(String(parsed.value(0, 0)))
@@ -80,6 +80,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
     await empty.begin().then(() => empty.finish())
   const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
   if (typeof parameters === "string") return explain(catalog, tables, parameters)
+  await connection.run("ROLLBACK")
   if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
   return tables.map((table) => {
     const named = table.columns.filter(({ name }) => words.has(folded(name)))

@@ -55,12 +55,11 @@ const nestedOf = (database: Database, value: DuckDb.DuckDBValue, type: DuckDb.Du
   if (value instanceof driver.DuckDBListValue || value instanceof driver.DuckDBArrayValue) return value.items.map(below)
   if (value instanceof driver.DuckDBMapValue)
     return Object.fromEntries(value.entries.map((entry) => [String(entry.key), below(entry.value)]))
-  if (value instanceof driver.DuckDBStructValue) {
-    const { entryNames, entryTypes } = type as DuckDb.DuckDBStructType
-    return Object.fromEntries(
-      entryNames.map((name, i) => [name, nestedOf(database, value.entries[name]!, entryTypes[i]!)])
-    )
-  }
+  const { entryNames, entryTypes } = type as DuckDb.DuckDBStructType
+  const field = (part: DuckDb.DuckDBValue, i: number) => nestedOf(database, part, entryTypes[i]!)
+  if (value instanceof driver.DuckDBTupleValue) return value.items.map(field)
+  if (value instanceof driver.DuckDBStructValue)
+    return Object.fromEntries(entryNames.map((name, i) => [name, field(value.entries[name]!, i)]))
   return type.alias === "JSON" && typeof value === "string" ? parsed(value) : jsonOf(cellOf(database, value))
 }
 
@@ -70,9 +69,11 @@ const withAdvice = (why: string): string =>
 /** Runs a query that `plan` has accepted. */
 export const printResult = Effect.fnUntraced(function* (format: Format, database: Database, sql: string) {
   const { connection } = database
-  const started = attempt(database, () => connection.run(seal).then(() => connection.stream(sql)))
+  const started = attempt(database, () =>
+    connection.run(`${seal}; SET lock_configuration = true`).then(() => connection.stream(sql))
+  )
   const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
-  const types = result.columnNames().map((_, i) => result.columnLogicalType(i).asType())
+  const types = result.columnTypes()
   const headings = result
     .columnNames()
     .map((name, i) => ({ name, isJson: isNested(types[i]!) || types[i]!.alias === "JSON" }))

@@ -18,7 +18,7 @@ import { optional, reveal, toggle } from "../flags.ts"
 import { module, onPartitions } from "../partitions.ts"
 import { type Catalog, readCatalog } from "./catalog.ts"
 import { copy, save } from "./copy.ts"
-import { attempt, defaultMegabytes, open } from "./duckdb.ts"
+import { attempt, type Database, defaultMegabytes, open } from "./duckdb.ts"
 import { newFile } from "./files.ts"
 import { asCsv, asJson, asTable, type Format } from "./formats.ts"
 import { notesOn } from "./notes.ts"
@@ -50,8 +50,7 @@ const printTables = (format: Format, tables: ReadonlyArray<Table>) => {
   return print(format, headings, Stream.succeed(rows))
 }
 
-const usesOf = Effect.fnUntraced(function* (catalog: Catalog, sql: string) {
-  const database = yield* open
+const usesOf = Effect.fnUntraced(function* (database: Database, catalog: Catalog, sql: string) {
   const uses = yield* Effect.catch(
     attempt(database, () => plan(database, catalog, sql)),
     refuse
@@ -60,7 +59,7 @@ const usesOf = Effect.fnUntraced(function* (catalog: Catalog, sql: string) {
   if (uses.length === 0)
     yield* Console.error("The query names no map, so nothing was copied. `weft query` alone lists all.")
   return uses
-}, Effect.scoped)
+})
 
 /** Without a query, `--to` copies all tables. */
 const allTables = Effect.fnUntraced(function* ({ others, tables, unreadable }: Catalog) {
@@ -103,7 +102,10 @@ export const query = Command.make(
       const copyFrom = Effect.fnUntraced(function* (stores: ReadonlyArray<Store["Service"]>) {
         const catalog = yield* readCatalog(stores, { reveal: options.reveal, isPartitioned })
         if (database === undefined) return catalog.tables
-        const uses = yield* Option.isSome(sql) ? usesOf(catalog, sql.value) : allTables(catalog)
+        // A database that has seen the query can't write the file any more.
+        const uses = yield* Option.isNone(sql)
+          ? allTables(catalog)
+          : usesOf(file ? yield* open : database, catalog, sql.value)
         const whole = uses.map((use) => (file === undefined ? use : { ...use, needed: use.table.columns }))
         const copies = yield* copy(database, catalog, whole, { megabytes, reveal: options.reveal })
         const notes = copies.flatMap((each, i) => notesOn(each, whole[i]!))
