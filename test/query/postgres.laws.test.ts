@@ -1,17 +1,20 @@
 /** `weft query` answers as PostgreSQL does, or refuses. Both get the same generated records and the same words. */
+import { execFile } from "node:child_process"
 import { rmSync } from "node:fs"
 import { join } from "node:path"
+import { promisify } from "node:util"
 import { BigDecimal, Effect, Schema } from "effect"
 import { Client } from "pg"
-import { expect, it, onTestFinished, vi } from "vitest"
+import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DMap, Store } from "@weft/domain"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
-import { runWeft } from "../../packages/server/test/support/runWeft.ts"
+import type { Result } from "../../packages/server/test/support/runWeft.ts"
 
 const seed = chooseSeed()
+const program = join(import.meta.dirname, "askWorker.ts")
 const dayMillis = 86_400_000
 
 const Order = Schema.Struct({
@@ -156,12 +159,13 @@ onPostgres("beside PostgreSQL", ({ url }) => {
       })
     )
     await client.query("INSERT INTO orders SELECT * FROM json_populate_recordset(NULL::orders, $1)", [json])
-    onTestFinished(() => void vi.unstubAllEnvs())
     for (const zone of ["America/New_York", "Asia/Kolkata"]) {
-      vi.stubEnv("TZ", zone)
+      const env = { ...process.env, TZ: zone }
+      const { stdout } = await promisify(execFile)(process.execPath, [program, `file:${path}`, ...questions], { env })
+      const results: ReadonlyArray<Result> = JSON.parse(stdout)
       const refused: Array<string> = []
-      for (const sql of questions) {
-        const { errors, exitCode, printed } = await runWeft({ WEFT_STORE: `file:${path}` })("query", sql, "--json")
+      for (const [i, sql] of questions.entries()) {
+        const { errors, exitCode, printed } = results[i]!
         if (exitCode !== 0) {
           refused.push(sql)
           continue

@@ -102,8 +102,8 @@ export class TableCopy {
   private fitting(type: SqlType, value: Plain): Plain {
     if (value === null) return null
     const kind = kindOf(value)
-    if (type.is === "any")
-      return (kind === "struct" || kind === "list" || value === hidden || this.report("bare"), value)
+    if (type.is === "any" && kind !== "struct" && kind !== "list" && value !== hidden) this.report("bare")
+    if (type.is === "any") return value
     if (value === hidden || type.is === "hidden") return this.report("hidden")
     if ("fields" in type && type.fields[0]!.source === undefined) return value
     const isWhole = kind === "bigint" || Number.isSafeInteger(value)

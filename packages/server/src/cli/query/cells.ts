@@ -7,7 +7,7 @@ import { maskText } from "@weft/domain/core/values/Secrets"
 export type Cell = null | bigint | boolean | number | string | Uint8Array | BigDecimal.BigDecimal
 
 /** Stands for a `Redacted` value. */
-export const hidden = Symbol("hidden")
+export const hidden = Symbol.for("@weft/server/query/hidden")
 
 /** A value of the store. A `Map` has the fields of an object. */
 export type Plain = Cell | Date | typeof hidden | ReadonlyArray<Plain> | ReadonlyMap<string, Plain>
@@ -33,7 +33,10 @@ export const jsonOf = (cell: Cell): null | boolean | number | string => {
 
 /** Returns the JSON that DuckDB gets for a value. Calls `onHidden` for each mask. */
 export const jsonText = (plain: Plain, onHidden: () => void): string => {
-  if (plain === hidden) return (onHidden(), maskText)
+  if (plain === hidden) {
+    onHidden()
+    return maskText
+  }
   if (typeof plain === "bigint") return String(plain)
   if (typeof plain === "string") return JSON.stringify(plain.toWellFormed())
   // As DuckDB writes a time.

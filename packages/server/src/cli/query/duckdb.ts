@@ -16,7 +16,8 @@ export const messageOf = (error: unknown): string => (Predicate.isError(error) ?
 const importDriver = async () => {
   // Bundlers accept a missing package only if its import is inside `try`.
   try {
-    return await import("@duckdb/node-api")
+    const driver = await import("@duckdb/node-api")
+    return /^v[01]\./.test(driver.version()) ? `needs DuckDB 2 or later, and ${driver.version()} is older` : driver
   } catch (error) {
     const isMissing = Predicate.hasProperty(error, "code") && String(error.code).endsWith("MODULE_NOT_FOUND")
     return isMissing ? "needs a package that is not installed" : `could not load DuckDB (${messageOf(error)})`
@@ -69,7 +70,7 @@ export const open = Effect.gen(function* () {
   }
   const { connection } = yield* Effect.acquireRelease(
     Effect.catch(Effect.tryPromise({ try: connect, catch: messageOf }), (why) => refuse(`DuckDB can't start: ${why}`)),
-    ({ connection, instance }) => Effect.sync(() => (connection.closeSync(), instance.closeSync()))
+    ({ connection, instance }) => Effect.sync(() => [connection, instance].forEach((each) => each.closeSync()))
   )
   return { connection, driver } satisfies Database
 })

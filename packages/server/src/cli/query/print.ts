@@ -40,27 +40,27 @@ export const print = Effect.fnUntraced(function* (
   )
 })
 
-const cellOf = ({ driver }: Database, value: DuckDb.DuckDBValue): Cell => {
+const cellOf = (value: DuckDb.DuckDBValue): Cell => {
   if (typeof value !== "object" || value === null) return value
-  if (value instanceof driver.DuckDBBlobValue) return value.bytes
-  return value instanceof driver.DuckDBDecimalValue ? BigDecimal.make(value.value, value.scale) : String(value)
+  if ("bytes" in value) return value.bytes
+  return "scale" in value ? BigDecimal.make(value.value, value.scale) : String(value)
 }
 
 const isNested = (type: DuckDb.DuckDBType): boolean => "valueType" in type || "entryTypes" in type
 
 /** Returns the JSON of a value of any depth. */
-const nestedOf = (database: Database, value: DuckDb.DuckDBValue, type: DuckDb.DuckDBType): unknown => {
-  const { driver } = database
-  const below = (part: DuckDb.DuckDBValue) => nestedOf(database, part, (type as DuckDb.DuckDBListType).valueType)
-  if (value instanceof driver.DuckDBListValue || value instanceof driver.DuckDBArrayValue) return value.items.map(below)
-  if (value instanceof driver.DuckDBMapValue)
-    return Object.fromEntries(value.entries.map((entry) => [String(entry.key), below(entry.value)]))
-  const { entryNames, entryTypes } = type as DuckDb.DuckDBStructType
-  const field = (part: DuckDb.DuckDBValue, i: number) => nestedOf(database, part, entryTypes[i]!)
-  if (value instanceof driver.DuckDBTupleValue) return value.items.map(field)
-  if (value instanceof driver.DuckDBStructValue)
-    return Object.fromEntries(entryNames.map((name, i) => [name, field(value.entries[name]!, i)]))
-  return type.alias === "JSON" && typeof value === "string" ? parsed(value) : jsonOf(cellOf(database, value))
+const nestedOf = (value: DuckDb.DuckDBValue, type: DuckDb.DuckDBType): unknown => {
+  if (value === null || !isNested(type))
+    return type.alias === "JSON" && typeof value === "string" ? parsed(value) : jsonOf(cellOf(value))
+  const { entryNames, entryTypes, valueType } = type as Pick<DuckDb.DuckDBStructType, "entryNames" | "entryTypes"> &
+    Partial<Pick<DuckDb.DuckDBListType, "valueType">>
+  const below = (part: DuckDb.DuckDBValue, i: number) => nestedOf(part, valueType ?? entryTypes[i]!)
+  if (Predicate.hasProperty(value, "items")) return (value as DuckDb.DuckDBListValue).items.map(below)
+  return Object.fromEntries(
+    valueType === undefined
+      ? entryNames.map((name, i) => [name, below((value as DuckDb.DuckDBStructValue).entries[name]!, i)])
+      : (value as DuckDb.DuckDBMapValue).entries.map((entry) => [String(entry.key), below(entry.value, 0)])
+  )
 }
 
 const withAdvice = (why: string): string =>
@@ -78,9 +78,7 @@ export const printResult = Effect.fnUntraced(function* (format: Format, database
     .columnNames()
     .map((name, i) => ({ name, isJson: isNested(types[i]!) || types[i]!.alias === "JSON" }))
   const shown = (value: DuckDb.DuckDBValue, i: number): Cell =>
-    value !== null && isNested(types[i]!)
-      ? JSON.stringify(nestedOf(database, value, types[i]!))
-      : cellOf(database, value)
+    value !== null && isNested(types[i]!) ? JSON.stringify(nestedOf(value, types[i]!)) : cellOf(value)
   const pages = Stream.paginate(result, () =>
     attempt(database, () => result.fetchChunk()).pipe(
       Effect.map((chunk) => (chunk?.getRows() ?? []).map((row) => row.map(shown))),
