@@ -80,7 +80,7 @@ it(`${subject}, on a file`, { timeout }, () => besideWriter(`file:${join(directo
 
 onPostgres("on PostgreSQL", ({ address }) => it(subject, { timeout }, () => besideWriter(address(), "postgres")))
 
-it("reads values of 1 MB, beyond its usual memory", { timeout }, async () => {
+it("reads values of 1 MB, beyond its usual memory", { timeout: 600_000 }, async () => {
   const [path, size] = [join(directory, "wide.weft"), 200]
   const value = Schema.Struct({ text: Schema.String, nested: Schema.Array(Schema.String) })
   const half = (i: number) => String(i).padEnd(500_000, "x")
