@@ -3,7 +3,7 @@
  * caller asks for.
  */
 import type * as Effect from "effect/Effect"
-import * as Schema from "effect/Schema"
+import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection, codecOf } from "../../collections/base/Collection.ts"
@@ -13,6 +13,7 @@ import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import * as FastParser from "../../schema/fast/FastParser.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
@@ -82,13 +83,13 @@ export const describe = (
   }))
 }
 
-const keyToJson = Schema.encodeUnknownSync(PartJson)
+const keyToJson = FastParser.encodeSync(PartJson)
 
 /** Returns the functions that convert the stored values of one Schema. */
 const readerOf = (shape: Shape) => {
   const { schema } = restoreSchema(shape, "bounded")
   const codec = codecOf(schema)
-  const toJson = Schema.encodeUnknownSync(JsonCodec.of(schema))
+  const toJson = FastParser.encodeSync(JsonCodec.of(schema))
   const decode = ({ bytes }: Value, cell: string): unknown =>
     codec.decode(new Value(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes), cell)
   return { decode, toJson }

@@ -20,6 +20,8 @@ import type { KeyNotFound } from "./KeyNotFound.ts"
 export interface Versioned<out V> {
   readonly value: V
   readonly version: Version
+  /** When the entry expires, in milliseconds since 1970 by the store's clock. Absent if it has no time to live. */
+  readonly expiresAtMillis?: number
 }
 
 /** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
@@ -157,7 +159,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few
    *   pages. Only inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an
-   *   index, and the entry in a map.
+   *   index, and the entry in a map. Without a range, a map is counted as by `size` and reads no entry, unless one has
+   *   expired and is not deleted yet.
    *
    * @example
    * ```ts run
@@ -299,7 +302,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Returns the value and the version of its commit, which `compareAndSet` expects.
+   * Returns the value and the version of its commit, which `compareAndSet` expects. An entry with a time to live also
+   * has `expiresAtMillis`.
    *
    * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
    * - Conflicts: writers of the key.
