@@ -36,7 +36,7 @@ const weft = async (address: Address): Promise<Engine> => {
       const activity = (name: string) => Activity.make({ name, success, execute: Effect.promise(() => step(id, name)) })
       yield* activity("reserve")
       yield* activity("charge")
-      yield* DurableClock.sleep({ name: "cool off", duration: WAIT_MILLIS, inMemoryThreshold: 0 })
+      yield* DurableClock.sleep({ name: "cool off", duration: WAIT_MILLIS })
       yield* activity("pack")
       yield* DurableDeferred.await(Approval)
       yield* activity("ship")

@@ -135,7 +135,7 @@ export const places: ReadonlyArray<Place> = [
     "the function of a workflow",
     "workflow",
     inWorkflow((name) =>
-      Effect.andThen(act(name), DurableClock.sleep({ name: "replay", duration: 2, inMemoryThreshold: 1 }))
+      Effect.andThen(act(name), DurableClock.sleep({ name: "replay", duration: 2 }))
     )
   ),
   place(

@@ -72,7 +72,7 @@ const step = (name: string) =>
 
 const audits = Audit.toLayer(() =>
   Effect.all(
-    [step("open"), DurableClock.sleep({ name: "wait", duration: 1_000, inMemoryThreshold: 0 }), step("close")],
+    [step("open"), DurableClock.sleep({ name: "wait", duration: 1_000 }), step("close")],
     {
       discard: true
     }

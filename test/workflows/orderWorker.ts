@@ -57,7 +57,7 @@ const orders = Order.toLayer(
     const reserve = transactional(order, "reserve", Effect.flatMap(inStock.has(order), Tx.check))
     yield* Workflow.withCompensation(reserve, () => transactional(order, "release"))
     yield* Activity.make({ name: "charge", execute: Effect.sleep(200) })
-    yield* DurableClock.sleep({ name: "cool off", duration: 1_100, inMemoryThreshold: 0 })
+    yield* DurableClock.sleep({ name: "cool off", duration: 1_100 })
     const limit = Effect.as(DurableClock.sleep({ name: "limit", duration: "1 day" }), false)
     const effects = [DurableDeferred.await(Approval), limit] as const
     if (!(yield* DurableDeferred.raceAll({ name: "decision", success: Boolean, error: Schema.Never, effects })))

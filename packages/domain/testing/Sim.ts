@@ -1,16 +1,19 @@
 /**
  * Runs Effect programs in simulated time. A seed determines the order of the fibers. When nothing can run, the clock
  * jumps to the next deadline, so a sleep takes no real time. Programs must use `Clock` for the time and `Random` or a
- * `Prng` for randomness, and do no I/O.
+ * `Prng` for randomness, and do no I/O. A hash of `WebCrypto`, such as the id of a workflow's execution, takes no time.
  *
  * The code may use `setImmediate`: time moves only after `idleIterations` iterations of the event loop without a task.
  */
+import { hash } from "node:crypto"
 import * as Clock from "effect/Clock"
+import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
+import { withDigest } from "../src/interop/idempotencyKeys.ts"
 import { SimulatedTimeSlices, TimeSlices } from "../src/sessions/TimeSlices.ts"
 import { fromRandom, SessionNames } from "../src/transaction/client/SessionNames.ts"
 import { Prng } from "./Prng.ts"
@@ -34,6 +37,12 @@ const tasksPerIteration = 256
 
 /** Start of simulated time: 2026-01-01 in milliseconds since 1970. */
 const epochMillis = 1_767_225_600_000
+
+/** Effect hashes the ids of executions with WebCrypto. Simulated time would run on while its threads work. */
+const promptCrypto = withDigest(crypto, async (algorithm, data) => {
+  const bytes = ArrayBuffer.isView(data) ? new Uint8Array(data.buffer, data.byteOffset, data.byteLength) : new Uint8Array(data)
+  return Uint8Array.from(hash(typeof algorithm === "string" ? algorithm : algorithm.name, bytes, "buffer")).buffer
+})
 
 interface Sleeper {
   readonly at: number
@@ -81,6 +90,7 @@ export class Sim implements Scheduler.Scheduler {
     return program.pipe(
       Effect.provideService(SessionNames, fromRandom),
       Effect.provideService(SimulatedTimeSlices, this.timeSlices),
+      Effect.provideService(WebCrypto, promptCrypto),
       Random.withSeed(this.seed),
       Effect.provideService(Clock.Clock, this.clock),
       Effect.provideService(Scheduler.Scheduler, this)

@@ -24,12 +24,14 @@ const withMember = <A extends object, K extends keyof A>(self: A, name: K, membe
     }
   })
 
+/** Returns `crypto` with another hash function. */
+export const withDigest = (crypto: Crypto, digest: Crypto["subtle"]["digest"]): Crypto =>
+  withMember(crypto, "subtle", withMember(crypto.subtle, "digest", digest))
+
 /** `roundOf` gets the name of a key, perhaps after its attempt and a dash. Round 0 has the keys of Effect. */
-export const withRounds = (crypto: Crypto, executionId: string, roundOf: (name: string) => number): Crypto => {
-  const digest: Crypto["subtle"]["digest"] = (algorithm, data) => {
+export const withRounds = (crypto: Crypto, executionId: string, roundOf: (name: string) => number): Crypto =>
+  withDigest(crypto, (algorithm, data) => {
     const text = data instanceof Uint8Array ? new TextDecoder().decode(data) : ""
     const round = text.startsWith(`${executionId}-`) ? roundOf(text.slice(executionId.length + 1)) : 0
     return crypto.subtle.digest(algorithm, round > 0 ? new TextEncoder().encode(`${round}:${text}`) : data)
-  }
-  return withMember(crypto, "subtle", withMember(crypto.subtle, "digest", digest))
-}
+  })

@@ -8,11 +8,13 @@
  */
 import * as Context from "effect/Context"
 import { WebCrypto } from "effect/crypto/WebCrypto"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import * as Option from "effect/Option"
+import { InMemoryThreshold } from "effect/workflow/DurableClock"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withRounds } from "../interop/idempotencyKeys.ts"
@@ -197,10 +199,16 @@ const refusal = (holds: string | undefined): string =>
     ? "It writes to a store outside a step, so each replay would write again. Nothing was written. Put the write into an Activity, deploy, and resume"
     : `It asks for ${holds} outside a step, but a suspension or a crash would give that away. Nothing was taken. Take it inside one Activity. To keep something across steps, store a claim in a transactional step. Then deploy, and resume`
 
+/**
+ * By default, Effect makes a step of each sleep of up to 60 seconds, which would count against `concurrency` and delay
+ * a stop. So all sleeps are durable, and `nextMove.ts` decides which stay in their run.
+ */
+const defaults = Context.make(InMemoryThreshold, Duration.zero)
+
 const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Context<never>) => {
   const crypto = Context.get(outer, WebCrypto)
   // The workflow gets the store of its own layer, which may be another than that of the engine.
-  return Context.omit(Store)(outer).pipe(
+  return Context.merge(defaults, Context.omit(Store)(outer)).pipe(
     Context.add(WorkflowInstance, run.instance),
     Context.add(WorkflowEngine, engine),
     Context.add(CurrentRun, run),

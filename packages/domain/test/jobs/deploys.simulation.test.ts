@@ -1,13 +1,12 @@
 /** Planned events cost jobs and items no attempt, and a process leaves work that it can't read to those that can. */
 import { Clock, Deferred, Effect, Exit, Layer, Schema, Scope } from "effect"
-import { WebCrypto } from "effect/crypto/WebCrypto"
 import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs, DPriorityQueue, DQueue, type Store } from "../../src/index.ts"
 import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 import * as FarStore from "../../testing/FarStore.ts"
-import { executions, promptCrypto } from "../../testing/workflows/support.ts"
+import { executions } from "../../testing/workflows/support.ts"
 import { simulate, World } from "../admin/move/World.ts"
 
 type Kind = "both" | "old" | "new"
@@ -233,7 +232,7 @@ test("each old worker tries an execution that it can't read once, and then leave
   const execute = (n: number) =>
     workflowOf(all)
       .execute({ task: { kind: "new", n, text: "" } }, { discard: true })
-      .pipe(Effect.provide(WeftWorkflow.layer()), Effect.provideService(WebCrypto, promptCrypto), run)
+      .pipe(Effect.provide(WeftWorkflow.layer()), run)
   yield* Effect.forEach([before, before, before], startWorker)
   yield* Effect.andThen(execute(0), Effect.sleep("1 second"))
   const [stalled] = yield* run(executions.queue("Task").list("delayed"))

@@ -1,13 +1,11 @@
 /** An orderly stop and new code repeat no step. */
 import { assert } from "@effect/vitest"
-import { Clock, Effect, Schema } from "effect"
+import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
-import { all, aWhile, beside, fails, law, type Part } from "./laws.ts"
+import { all, aWhile, beside, fails, law, millisOf, type Part } from "./laws.ts"
 
 const grace = "10 seconds"
-const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
-  Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
 
 for (const where of ["function", "compensations"] as const)
   law(`a worker that stops ends its step in the ${where}, and begins no other`, function* ({ log, slow }) {

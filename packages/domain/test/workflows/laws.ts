@@ -1,7 +1,6 @@
 /** Runs a small program in simulated time on a distant store. */
 import { it as test } from "@effect/vitest"
-import { Effect, Logger, type Scope } from "effect"
-import { WebCrypto } from "effect/crypto/WebCrypto"
+import { Clock, Effect, Logger, type Scope } from "effect"
 import { Workflow } from "effect/workflow"
 import { withLongLease } from "../../testing/patience.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -9,13 +8,16 @@ import type { Store } from "../../src/store/Store.ts"
 import * as Workflows from "../../src/workflows/inspect.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { executions, logged, promptCrypto, type scenario, step } from "../../testing/workflows/support.ts"
+import { executions, logged, type scenario, step } from "../../testing/workflows/support.ts"
 
 export type Part = Effect.Effect<unknown, unknown, any>
 
 export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discard: true })
 export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
+
+export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
+  Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
@@ -53,7 +55,6 @@ export const law = (
       Effect.timeout("1 hour"),
       Effect.scoped,
       withLongLease,
-      Effect.provideService(WebCrypto, promptCrypto),
       Effect.provide(Logger.layer([])),
       (self) => new Sim().run(self)
     )

@@ -1,8 +1,6 @@
 /** What the tests of workflows share. They run under a `TestClock`. */
-import { hash } from "node:crypto"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
-import type { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
@@ -26,11 +24,6 @@ type InWorkflow<A> = Effect.Effect<A, unknown, Store | WorkflowEngine | Workflow
 
 export const executions: Executions = new Executions("workflow")
 
-/** Effect hashes keys with WebCrypto, whose threads would answer at any simulated time. */
-export const promptCrypto = {
-  subtle: { digest: async (_: unknown, bytes: Uint8Array) => Uint8Array.from(hash("sha256", bytes, "buffer")).buffer }
-} as unknown as typeof WebCrypto.Service
-
 export const step = <E, R>(name: string, execute: Effect.Effect<unknown, E, R>) =>
   Activity.make({ name, success: Schema.Any, error: Schema.Any, execute: Effect.map(execute, (it) => it ?? null) })
 
@@ -49,7 +42,7 @@ export const logged = (log: Array<string>, name: string) =>
   )
 
 /** A sleep of more than a second suspends its execution. */
-export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration, inMemoryThreshold: 0 })
+export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration })
 
 const signalNamed = (name: string) => DurableDeferred.make(name, { success: Schema.String })
 

@@ -283,7 +283,9 @@ export class WorkflowRun implements RunState {
   }: Wait): string | undefined {
     if (step !== undefined && compensations.length > 0)
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
-    if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
+    if (step?.holds !== undefined && kind === "signal" && isTimer(name))
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep there, or sleep after the step. Deploy, and resume`
+    if (step?.holds !== undefined && !isTimer(name))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
     if (signals.has(label, attempt) && this.history.eventOf(id) === undefined)
       return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`

@@ -57,7 +57,10 @@ const stopId = idOf(stopPath)
  */
 const patienceMillis = 1_000
 
-/** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
+/**
+ * A run stays for sleeps of so many milliseconds in all, because a suspension would cost four commits and a replay.
+ * Without a limit on the sum, a loop of short sleeps would keep other executions from running.
+ */
 const maxSleepInRunMillis = 1_000
 
 /**
@@ -439,6 +442,14 @@ const comesBack = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined
 const keepsRun = (coroutine: Coroutine): boolean =>
   coroutine.isAwaited && (comesBack(coroutine) || !isInterruptible(coroutine.fiber))
 
+/** Whether the run stays for the sleep that ends at `dueMillis`. */
+const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
+  let millis = dueMillis - nowMillis
+  for (const { at, value } of journal.all("clock").values())
+    if (at >= startMillis && value <= nowMillis) millis += value - at
+  return millis <= maxSleepInRunMillis
+}
+
 /**
  * Nothing can be given or started. Decides whether the run waits in this process, or suspends. `dueMillis` is the end
  * of the next sleep.
@@ -452,7 +463,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   // and the stored event is discarded.
   const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "revive", wait: dropped }
-  if (dueMillis - run.nowMillis <= maxSleepInRunMillis) return { _tag: "wait", untilMillis: dueMillis }
+  if (staysFor(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
   const children = run.journal.all("owned").size
   const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
   const stayMillis = Math.max(

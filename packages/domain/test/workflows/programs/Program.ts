@@ -66,6 +66,8 @@ export interface Scenario {
   readonly incidents: ReadonlyArray<Incident>
   readonly halts?: true
   readonly twoWorkers?: true
+  /** Leases and the grace of a stop are short, and reports are off. Otherwise all has the defaults that users get. */
+  readonly hurries?: true
   /** The longest way to the store, or back. Default: 1. */
   readonly latency?: number
   /** The program starts a second time with the same key, after its executions have expired. */

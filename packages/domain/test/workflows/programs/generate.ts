@@ -192,6 +192,7 @@ export const generate = (seed: number): Scenario => {
     ...((isFamily || random.chance(0.25)) && { halts: true }),
     ...(random.chance(0.2) && { twoWorkers: true }),
     ...(random.chance(0.6) && { latency: random.pick([3, 15]) }),
-    ...(random.chance(0.08) && { expires: true })
+    ...(random.chance(0.08) && { expires: true }),
+    ...(random.chance(0.4) && { hurries: true })
   }
 }

@@ -1,5 +1,5 @@
 /** Runs programs with Effect's public interface, and writes what they do into the ledger. */
-import { Cause, Duration, Effect, Exit, Layer, Schedule, Schema } from "effect"
+import { Cause, Effect, Exit, Layer, Schedule, Schema } from "effect"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import { Activity, DurableClock, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
 import type { PersistedQueueFactory } from "effect/persistence/PersistedQueue"
@@ -181,7 +181,7 @@ class Run {
     const [body, handler] = [parts[0]!, parts[1]!]
     const cleanup = () => Effect.asVoid(Effect.orDie(handler))
     const sleep = () =>
-      DurableClock.sleep({ name, duration: node.millis!, inMemoryThreshold: node.inMemory ? "1 minute" : 0 })
+      DurableClock.sleep({ name, duration: node.millis!, inMemoryThreshold: node.inMemory && "1 minute" })
     switch (node.kind) {
       case "step":
       case "transaction":
@@ -245,7 +245,7 @@ export const workers = (ledger: Writer, scenario?: Scenario, change?: Change) =>
     Effect.suspend(() => {
       const start: Start = JSON.parse(json)
       return new Run(ledger, start, change).code(start.program)
-    }).pipe(Effect.provideService(DurableClock.InMemoryThreshold, Duration.millis(100)))
+    })
   const forItems = DurableQueue.worker(items, ({ json }) => work(ledger, JSON.parse(json)), {
     concurrency: scenario ? 2 : 8
   })

@@ -117,7 +117,7 @@ class World {
 
   private engine() {
     const grace = this.scenario.incidents.some(({ kind }) => kind === "stop") ? graceMillis : 100
-    return engine({ grace, ...(this.scenario.expires && { keep: keepMillis }) })
+    return engine({ ...(this.scenario.hurries && { grace }), ...(this.scenario.expires && { keep: keepMillis }) })
   }
 
   private until<E, R>(condition: Effect.Effect<boolean, E, R>) {
@@ -222,9 +222,8 @@ export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
     const played = world
       .play()
       .pipe(
-        withoutReports,
+        (self) => (scenario.hurries ? Effect.provideService(withoutReports(self), Sessions.Lease, leaseMillis) : self),
         Effect.withTracerEnabled(false),
-        Effect.provideService(Sessions.Lease, leaseMillis),
         Effect.provideService(WebCrypto, simulatedCrypto(sim, new Prng(scenario.seed))),
         Effect.provide(Logger.layer([]))
       )
