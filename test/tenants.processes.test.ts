@@ -22,12 +22,11 @@ import { root } from "../scripts/files.ts"
 const names = Array.from({ length: isFullScale ? 200 : 8 }, (_, index) => `t${index}`)
 const secret = "known only to this test"
 
-/** The guide's times, and those of the test. A sleep of less than a minute would by default not suspend its workflow. */
+/** The guide's times, and those of the test. */
 const shortened = {
   '"1 hour"': `"${isFullScale ? 120 : 4} seconds"`,
   '"1 day"': '"5 seconds"',
-  '"2 minutes"': `"${isFullScale ? 90 : 2} seconds"`,
-  "duration: delay": "duration: delay, inMemoryThreshold: 1"
+  '"2 minutes"': `"${isFullScale ? 90 : 2} seconds"`
 }
 
 /** Takes the place of the guide's last block: signs up the tenants that it is given, and tells its port. */

@@ -40,6 +40,7 @@ import * as Tx from "../transaction/Tx.ts"
 import { handleJob } from "./handleJob.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
+import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
@@ -293,3 +294,29 @@ const make = Effect.fnUntraced(function* (options: Options) {
  */
 export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> =>
   Layer.effectContext(make(options))
+
+/**
+ * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
+ * the execution had begun anything that `before` names. A signal that has only arrived has not begun. The answer is
+ * stored under `name`, so each replay gets the same.
+ *
+ * `before` names what follows the new step. If another new step follows, name that and what follows it, because an
+ * execution may have missed the first deploy. Weft can't check these names: with a wrong one, the answer is `true`.
+ *
+ * ```ts
+ * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
+ * yield* DurableClock.sleep({ name: `month ${month}`, duration: "30 days" })
+ * ```
+ *
+ * - Errors: none. The execution is failed if `before` is empty, or if one name is used at two places.
+ * - Cost: one entry of the journal, and no commit of its own.
+ */
+export const patched = (
+  name: string,
+  options: { readonly before: Patches.Next }
+): Effect.Effect<boolean, never, WorkflowEngine.WorkflowInstance> =>
+  CurrentRun.use((run) =>
+    run === undefined
+      ? Effect.die(new Error("patched works only inside a workflow that WeftWorkflow.layer runs"))
+      : Patches.patched(run, name, options.before)
+  )

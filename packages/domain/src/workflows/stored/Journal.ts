@@ -35,6 +35,8 @@ const bytesOf = (entry: Entry | undefined): number => {
 }
 
 export class Journal {
+  /** The entries that earlier runs have stored. */
+  readonly loaded: Stored
   private readonly kinds = new Map<Kind, Map<string, Entry>>()
   private readonly unsavedChanges = new Map<string, Change>()
   private readonly urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
@@ -43,6 +45,7 @@ export class Journal {
   private totalBytes = 0
 
   constructor(stored: Stored) {
+    this.loaded = stored
     for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
   }
 

@@ -93,6 +93,13 @@ export interface Values {
    * `lost` a race.
    */
   readonly begun: "running" | "waiting" | "lost"
+  /**
+   * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
+   * of a signal, a race, or a step that waits for data.
+   */
+  readonly awaited: null
+  /** What `patched` has answered for the new step of this name. */
+  readonly patch: boolean
   /** When a durable sleep ends. */
   readonly clock: number
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
@@ -125,6 +132,8 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "undoing",
   "step",
   "begun",
+  "awaited",
+  "patch",
   "clock",
   "signal",
   "owned",

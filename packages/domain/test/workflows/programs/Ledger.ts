@@ -9,6 +9,8 @@ export type What =
   | ("enters" | "returns" | "throws" | "stops")
   // A run has got a lock.
   | "locks"
+  // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the round.
+  | ("mails" | "skips" | "sleeps" | "wakes")
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")
   // The operator has done something.

@@ -16,6 +16,8 @@ const workKinds = ["step", "transaction", "data", "asking", "item"] as const
 export type Kind =
   | (typeof workKinds)[number]
   | ("signal" | "sleep" | "fail")
+  // A loop of sleeps with the index in their names. A deploy may add a step to it by `patched`.
+  | "rounds"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
@@ -43,9 +45,12 @@ export interface Node {
   readonly halts?: true
 }
 
-/** New code has a step before a node, lacks the node, throws before it, or can't read its result. */
+/**
+ * New code has a step before a node, lacks the node, throws before it, or can't read its result. With `patch`, it has a
+ * step in each round of each loop of sleeps.
+ */
 export interface Change {
-  readonly kind: "add" | "remove" | "throw" | "retype"
+  readonly kind: "add" | "remove" | "throw" | "retype" | "patch"
   readonly node: number
 }
 

@@ -58,6 +58,12 @@ class Programs {
     return this.node("sequence", [...[2_500, 2_500].map((millis) => this.node("step", [], { millis })), rest])
   }
 
+  /** A deploy will add a step to this loop. */
+  withLoop(rest: Node): Node {
+    const loop = this.node("rounds", [], { millis: this.random.pick([1_200, 2_500]) })
+    return this.node(this.random.pick(["sequence", "all"]), [loop, rest])
+  }
+
   private node(kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node {
     return { kind, id: ++this.nodes, parts, ...options }
   }
@@ -185,7 +191,7 @@ export const generate = (seed: number): Scenario => {
   const [programs, size, isFamily] = [new Programs(random), random.between(2, 8), random.chance(0.25)]
   const main = isFamily ? programs.family(size - 1) : programs.program(size)
   const program = !isFamily && random.chance(0.1) ? programs.afterSlowSteps(main) : main
-  return {
+  const scenario: Scenario = {
     seed,
     program,
     incidents: chances.flatMap(([kind, chance]) => (random.chance(chance) ? [incidentOf(random, kind, program)] : [])),
@@ -195,4 +201,7 @@ export const generate = (seed: number): Scenario => {
     ...(random.chance(0.08) && { expires: true }),
     ...(random.chance(0.4) && { hurries: true })
   }
+  if (!random.chance(0.15)) return scenario
+  const patch: Incident = { ...incidentOf(random, "deploy", program), change: { kind: "patch", node: 0 } }
+  return { ...scenario, program: programs.withLoop(program), incidents: [...scenario.incidents, patch] }
 }

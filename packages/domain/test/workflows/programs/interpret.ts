@@ -10,6 +10,7 @@ import * as DSet from "../../../src/collections/DSet.ts"
 import * as Lock from "../../../src/locks/Lock.ts"
 import type { Store } from "../../../src/store/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
+import { patched } from "../../../src/workflows/WeftWorkflow.ts"
 import { committed, type Fact, type Writer } from "./Ledger.ts"
 import { allNodes, type Change, is, nameOf, type Node, type Scenario } from "./Program.ts"
 
@@ -115,7 +116,8 @@ class Run {
           Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
         )
       })
-      if (this.change?.node !== node.id || this.change.kind === "retype") return observed
+      if (this.change?.node !== node.id || this.change.kind === "retype" || this.change.kind === "patch")
+        return observed
       const { kind } = this.change
       note({ ...task.where, what: "differs", value: kind })
       if (kind === "add") return Effect.andThen(Activity.make({ name: "added", execute: Effect.void }), observed)
@@ -174,6 +176,21 @@ class Run {
     return Effect.as(workflowOf(halts).execute(payload, { discard: true, detached: is(node, "detached") }), "started")
   }
 
+  private rounds({ node, where }: Task): Code {
+    const round = Effect.fnUntraced({ self: this }, function* (i: number) {
+      const name = `${nameOf(node)} round ${i}`
+      const note = (what: Fact["what"]) => Effect.sync(() => this.ledger.note({ ...where, what, value: name }))
+      if (this.change?.kind === "patch") {
+        const runs = yield* patched(`mail ${name}`, { before: { sleep: name } })
+        yield* runs ? Activity.make({ name: `mail ${name}`, execute: note("mails") }) : note("skips")
+      }
+      yield* note("sleeps")
+      yield* DurableClock.sleep({ name, duration: node.millis! })
+      yield* note("wakes")
+    })
+    return Effect.as(Effect.forEach([1, 2, 3, 4], round), nameOf(node))
+  }
+
   private construct(task: Task): Code {
     const { node } = task
     const name = `${nameOf(node)} ${task.where.attempt}`
@@ -194,6 +211,8 @@ class Run {
         return DurableDeferred.await(signalOf(node))
       case "sleep":
         return Effect.as(sleep(), nameOf(node))
+      case "rounds":
+        return this.rounds(task)
       case "fail":
         return Effect.fail("planned failure")
       case "sequence":

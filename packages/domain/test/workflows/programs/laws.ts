@@ -101,6 +101,12 @@ const replays: Record<string, Law> = {
       if (other) yield `${named(visit)} gave ${first.value}, and then ${other.value}`
     }
   },
+  *"a patched step runs in no past round, and is skipped in no other"(life) {
+    const before = (what: Event["what"], { at, value }: Event) =>
+      life.all(what).some((it) => it.value === value && it.at < at)
+    for (const mail of life.all("mails")) if (before("wakes", mail)) yield `${mail.value} is past`
+    for (const skip of life.all("skips")) if (!before("sleeps", skip)) yield `${skip.value} had not begun`
+  },
   *"resume repeats what has failed"(life) {
     const interrupts = life.first("interrupting")
     const halts = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? value! : []))
