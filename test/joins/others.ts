@@ -11,8 +11,8 @@ export const others: Record<string, string> = {
     Tx.outside Tx.resolver`,
   "It changes no data, and reads what is committed. The guide lists it.": `
     DJobs.toSql DMap.storedIndexes StoreStatics.outcome View.current`,
-  "It works only in a workflow. The tests of workflows check it.": `
-    WeftWorkflow.patched`,
+  "It needs a workflow engine. See manage.test.ts and patches.test.ts of the workflows.": `
+    WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.resume`,
   "The user implements it, or only Weft calls it.": `
     BackendKit.checkFormat BackendKit.epochAfter BackendKit.outcomeOf BackendKit.sealRequest BackendKit.select
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse

@@ -12,7 +12,7 @@ import { missing } from "../../packages/backends/test/services/kit.ts"
 import { served } from "../../packages/server/test/admin/servedPage.ts"
 import { openShop } from "../../packages/server/test/admin/shop.ts"
 
-const orders = { declined: "failed", "declined-2": "failed", outage: "stalled", large: "suspended" } as const
+const orders = { declined: "failed", "declined-2": "failed", "declined-alert": "failed", outage: "stalled", large: "suspended" } as const
 
 const onCall = async (url: string, mend: () => void) => {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
@@ -33,13 +33,22 @@ const onCall = async (url: string, mend: () => void) => {
   await tab.getByLabel("token").fill("on call")
   await tab.keyboard.press("Enter")
   await see("1 stalled execution")
-  await follow(/2 failed executions/)
+  await follow(/3 failed executions/)
   await follow(/declined-2/)
   await hasEvent(/step charge attempt 2 expected error.*The card of declined-2 was declined/)
   await leave()
   mend()
   await press("Resume all failed")
   await press("Yes")
+  await see("Open each of the others")
+  await follow(/declined-alert/)
+  await panel.getByRole("alert").getByText(/^The card of declined-alert/).waitFor()
+  await press("Repeat “charge”")
+  await press("Yes")
+  await press("Remove")
+  await press("Yes")
+  await see(/^No execution has the id/)
+  await leave()
   await see("No execution is failed.")
 
   await follow(/^stalled/i)

@@ -37,18 +37,38 @@ const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"
   link("workflows", { queue: queue.name.slice(0, -tag.length) + to.workflow, execution: to.id })
 
 const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
-  const { id, isInterrupting, state } = execution
+  const { id, isInterrupting, state, steps } = execution
   const change =
-    (action: ExecutionAction): Call<boolean> =>
+    (action: ExecutionAction, step?: string): Call<boolean> =>
     (admin) =>
-      admin["Admin.changeExecution"]({ queue, id, action })
-  const props = (action: ExecutionAction, done: string) => ({
-    run: change(action),
+      admin["Admin.changeExecution"]({ queue, id, action, steps: step === undefined ? undefined : [step] })
+  const props = (action: ExecutionAction, done: string, step?: string) => ({
+    run: change(action, step),
     done: (isChanged: boolean) => (isChanged ? done : "The execution has ended meanwhile. Nothing was changed.")
   })
+  if (state === "ended") {
+    const confirm = "Delete it? Its key then starts a new execution, whose steps have the same idempotency keys."
+    return (
+      <p class="buttons">
+        <Action key="remove" class="danger" confirm={confirm} run={change("remove")} done={() => "It is removed."}>
+          Remove
+        </Action>
+      </p>
+    )
+  }
+  const choices = state === "failed" ? steps : undefined
   return (
     <p class="buttons">
-      {(state === "failed" || state === "stalled") && (
+      {choices?.map((step) => (
+        <Action
+          key={`step ${step}`}
+          confirm={step === "none" ? "Is its code mended?" : "Later steps stay done. Run it again?"}
+          {...props("resume", "It goes on as soon as it can.", step)}
+        >
+          {step === "none" ? "Resume, and repeat no step" : `Repeat “${step}”`}
+        </Action>
+      ))}
+      {(state === "failed" || state === "stalled") && choices === undefined && (
         <Action class="primary" {...props("resume", "It goes on as soon as it can.")}>
           {state === "failed" ? "Resume" : "Run now"}
         </Action>
@@ -149,9 +169,16 @@ const Timeline = ({ execution, workflow }: { readonly execution: ExecutionDetail
 
 const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail; readonly workflow: Workflow }) => {
   const { failure, isInterrupting, outcome, parents, state } = execution
+  const [cause, ...rest] = failure?.split("\n") ?? []
   return (
     <>
-      <Alert>{state === "stalled" || state === "failed" ? failure : undefined}</Alert>
+      <Alert>{(state === "stalled" || state === "failed") && cause !== undefined ? (
+          <>
+            <strong>{cause}</strong>
+            {rest.length > 0 && <br />}
+            {rest.join(" ")}
+          </>
+        ) : undefined}</Alert>
       <Facts
         facts={{
           State: (
@@ -175,7 +202,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
             ))
         }}
       />
-      {workflow.queue.mayWrite && state !== "ended" && <Buttons execution={execution} queue={workflow.queue.name} />}
+      {workflow.queue.mayWrite && <Buttons execution={execution} queue={workflow.queue.name} />}
       <Timeline execution={execution} workflow={workflow} />
       <Json title="Payload" value={execution.payload} />
       <Json title={outcome === "success" ? "Result" : "Error"} value={execution.result} />

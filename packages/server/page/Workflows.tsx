@@ -31,6 +31,15 @@ export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
       </>
     )
   }
+  const errors: Column<Workflow> = {
+    title: "ended with an error",
+    class: "number",
+    cell: ({ errors, queue }) => (
+      <a class={errors.count === 0 ? "muted" : "strong"} href={link("workflows", { queue: queue.name, state: "ended" })}>
+        {errors.among === 0 ? "0" : `${errors.count} of the last ${errors.among}`}
+      </a>
+    )
+  }
   return (
     <Table
       rows={workflows}
@@ -40,7 +49,8 @@ export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
         counted("running", "extra"),
         counted("suspended"),
         counted("stalled"),
-        counted("failed")
+        counted("failed"),
+        errors
       ]}
       keyOf={({ queue }) => queue.name}
       linkOf={({ queue }) => link("workflows", { queue: queue.name })}
@@ -59,7 +69,8 @@ const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow:
           class="primary"
           confirm={`Resume ${some(counts.failed, "failed execution")}?`}
           run={(admin) => admin["Admin.resumeFailed"]({ queue })}
-          done={(n) => `Resumed ${some(n, "execution")}. They start within the limits of the workflow.`}
+          done={(n) =>
+            `Resumed ${some(n, "execution")}. ${n < counts.failed ? "Open each of the others, and choose its step." : "They start within the limits of the workflow."}`}
         >
           Resume all failed
         </Action>
@@ -84,7 +95,7 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
   const cause: Column<Execution> = {
     title: "cause",
     class: "wide",
-    cell: (row) => <span class="bad">{row.failure}</span>
+    cell: (row) => <span class="bad">{row.failure?.split("\n")[0]}</span>
   }
   const more: Record<ExecutionState, ReadonlyArray<Column<Execution>>> = {
     ready: [when("started", "startedMillis")],
@@ -140,7 +151,7 @@ const Search = ({ here }: { readonly here: Params }) => (
 )
 
 const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readonly params: Params }) => {
-  const { counts, name, queue } = workflow
+  const { counts, errors, name, queue } = workflow
   // Chosen once, so that the list does not change under the reader's eyes.
   const [first] = useState(
     (["failed", "stalled", "suspended", "running", "ready"] as const).find((each) => counts[each] > 0)
@@ -151,7 +162,7 @@ const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readon
     title: each,
     to: link("workflows", { queue: queue.name, state: each }),
     isCurrent: each === state,
-    count: each === "ended" ? undefined : count(counts[each]),
+    count: each === "ended" ? (errors.count > 0 ? some(errors.count, "recent error") : undefined) : count(counts[each]),
     tone: each !== "ended" && needsAttention(each) && counts[each] > 0 ? ("bad" as const) : undefined
   }))
   return (

@@ -38,6 +38,7 @@ import { adviceIn } from "../transaction/run/advice.ts"
 import { attemptOf, isInTransaction } from "../transaction/run/runTransaction.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { handleJob } from "./handleJob.ts"
+import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
 import * as Patches from "./operations/patches.ts"
@@ -50,7 +51,9 @@ import { Executions } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import * as Resume from "./stored/resume.ts"
 
+export { type Execution, list, remove, resume } from "./manage.ts"
 export { Transact, type Transactor } from "./operations/steps.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
@@ -120,7 +123,7 @@ const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflo
   // for longer than `keep`, and the execution has ended and expired meanwhile. It must not wait for ever.
   if ((yield* Tx.attempt).reason === "retry" && !(yield* executions.journal.has([...ref, "start", ""])))
     return yield* Effect.die(
-      new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired`)
+      new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`)
     )
   return yield* Tx.retry
 }, Tx.transact)
@@ -131,10 +134,11 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
   const resumeOrDie = Effect.fnUntraced(function* (ref: Ref, interrupt?: "safe" | "unsafe") {
-    // An unknown execution is a defect, except if the caller is a workflow. A workflow may replay this call after the
-    // other execution has expired, and a defect would then make it undo its own steps.
-    if ((yield* executions.resume(ref, interrupt)) || (yield* CurrentRun) || (yield* executions.results.has(ref)))
-      return
+    // An unknown execution or a refusal is a defect, except if the caller is a workflow. A workflow may replay this call
+    // after the other execution has ended or expired, and a defect would then make it undo its own steps.
+    const isInWorkflow = (yield* CurrentRun) !== undefined
+    const isFound = yield* interrupt || isInWorkflow ? executions.resume(ref, interrupt) : Resume.resume(executions, ref)
+    if (isFound || isInWorkflow || (yield* executions.results.has(ref))) return
     const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
     return yield* Effect.die(new Error(text))
   })
@@ -285,6 +289,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
     deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
     deferredDone
   }
+  engines.set(engine, shared)
   return Context.make(WorkflowEngine.WorkflowEngine, engine)
 })
 

@@ -35,6 +35,7 @@ import { TakeOverItem } from "./stored/items.ts"
 import { Journal } from "./stored/Journal.ts"
 import { defects, encodeExit, jsonCodec } from "./stored/outcomes.ts"
 import { reopen } from "./stored/reopen.ts"
+import { commandOf } from "./stored/resume.ts"
 import { resultOf } from "./stored/timeline.ts"
 
 /** A workflow that this process runs. */
@@ -134,8 +135,9 @@ const halt = Effect.fnUntraced(function* (
 ) {
   const names = Object.keys(choices).filter((name) => !forget.includes(choices[name]![0]!))
   const listed = names.slice(0, maxNamed).map((name) => JSON.stringify(name))
-  const command = `${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}weft workflow resume ${run.ref.join(" ")} --step NAME`
-  const what = names.length === 0 ? text : `${text} (${command}, with ${listed.join(", ")})`
+  const command = (step: string) => commandOf(run.shared.executions, "resume", run.ref, "--step", step)
+  const how = names.length === 1 ? command(names[0]!) : `${command("NAME")}, with ${listed.join(", ")}`
+  const what = names.length === 0 ? text : `${text} (${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}${how})`
   const message = isInCompensation
     ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
     : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`

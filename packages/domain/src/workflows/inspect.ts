@@ -2,12 +2,14 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { invalidInput } from "../backend/errors.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../observe/faults.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
 import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
+import * as Resume from "./stored/resume.ts"
 import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
 
 /**
@@ -28,18 +30,29 @@ export interface Found {
   readonly executions: Executions
 }
 
+export const of = (executions: Executions, tag: string): Found => ({
+  name: Resume.nameOf(executions.name, tag),
+  tag,
+  queue: `${executions.name}/runs/${tag}`,
+  executions
+})
+
 /** Finds the workflows among the names of a store's collections. */
 export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
   names.flatMap((journal) => {
     if (!journal.endsWith("/journal")) return []
     const engine = journal.slice(0, -"/journal".length)
     const prefix = `${engine}/runs/`
-    return names.flatMap((queue) => {
-      const tag = queue.slice(prefix.length)
-      const name = engine === "workflow" ? tag : `${engine}/${tag}`
-      return queue.startsWith(prefix) ? [{ name, tag, queue, executions: new Executions(engine) }] : []
-    })
+    return names.flatMap((queue) => (queue.startsWith(prefix) ? of(new Executions(engine), queue.slice(prefix.length)) : []))
   })
+
+/** Returns the names of the maps in which the engines of these workflows keep their executions. */
+export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
+  new Set(
+    workflows.flatMap(({ executions }) =>
+      ["journal", "inbox", "unsettled", "results", "ended", "watchers", "waits"].map((map) => `${executions.name}/${map}`)
+    )
+  )
 
 /**
  * Whether an execution counts as stalled. Its job is delayed between retries, but active during each retry, and the
@@ -107,12 +120,21 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
  */
 const [maxLatest, defectMillis] = [200, 3_600_000]
 
+const latestEnded = ({ executions, tag }: Found) => executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
+
+/** Counts those of the latest `maxLatest` executions that have ended with an error, expected or not. */
+export const recentErrors = (found: Found) =>
+  Effect.map(latestEnded(found), (all) => ({
+    count: all.filter(([, ending]) => ending === "failure" || ending === "defect").length,
+    among: all.length
+  }))
+
 /** How many steps of an execution are searched for its defect. */
 const maxSteps = 50
 
 /** Counts the defects among the executions that have ended last, and describes the latest. `undefined` if there is none. */
-export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: Found) {
-  const all = yield* executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
+export const recentDefects = Effect.fnUntraced(function* (found: Found) {
+  const [{ executions, tag }, all] = [found, yield* latestEnded(found)]
   const latest = all.filter(([[, endedMillis]]) => endedMillis >= all[0]![0][1] - defectMillis)
   const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
   const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
@@ -219,6 +241,7 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
   const start = journal.get("start")
   if (start === undefined && result === undefined) return undefined
   const end = result && resultOf(result.value)
+  const halt = result === undefined ? journal.get("halt")?.value : undefined
   return {
     ...(end
       ? { id, state: "ended" as const, outcome: end.outcome, endedMillis: result.at }
@@ -226,6 +249,7 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
     payload: start?.value,
     startedMillis: start?.at,
     result: end?.value,
+    steps: halt && Resume.needsStep(halt) ? Resume.stepsOf(halt) : undefined,
     isInterrupting: journal.has("interrupt") && result === undefined,
     owed:
       end?.outcome === "success"
@@ -239,18 +263,18 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
 }, Tx.transact)
 
 /**
- * Resumes, interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
+ * Interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
  *
  * `abort` ends the execution at once, as interrupted. That needs no worker, and no code that can read the execution.
  * But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
  */
-export const change = Effect.fnUntraced(function* (
+export const stop = Effect.fnUntraced(function* (
   { executions, tag }: Found,
   id: string,
-  action: "resume" | "interrupt" | "abort"
+  action: "interrupt" | "abort"
 ) {
   const ref: Ref = [tag, id]
-  if (action !== "abort") return yield* executions.resume(ref, action === "interrupt" ? "safe" : undefined)
+  if (action === "interrupt") return yield* executions.resume(ref, "safe")
   const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
   const [hasEnded, exists] = yield* Effect.all(reads, together)
   if (!exists || hasEnded) return false
@@ -262,27 +286,42 @@ export const change = Effect.fnUntraced(function* (
   return true
 }, Tx.transact)
 
-/**
- * Lets the next resume of a failed execution repeat these steps, and no others. Returns the names that it accepts, and
- * changes nothing if one of `steps` is not among them.
- */
-export const choose = Effect.fnUntraced(function* (
-  { executions, tag }: Found,
-  id: string,
-  steps: ReadonlyArray<string>
-) {
-  const ref: Ref = [tag, id]
-  const [{ job }, entry] = yield* Effect.all([executions.find(ref), executions.entry(ref, "halt")], together)
-  if (job?.state !== "dead" || entry === undefined) return []
-  const halt = entry.value
-  const names = Object.keys(halt.choices)
-  if (steps.every((step) => names.includes(step))) {
-    const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step]!), isChosen: true }
-    yield* executions.journal.set([...ref, "halt", ""], { ...entry, value })
-  }
-  return names
-}, Tx.transact)
+/** Lets an execution run again, and repeat `steps` if they are given. Returns `false` if it is unknown or has succeeded. */
+export const resume = ({ executions, tag }: Found, id: string, steps?: ReadonlyArray<string>) =>
+  Resume.resume(executions, [tag, id], steps)
 
-/** Resumes the failed executions whose error contains `error`, and returns how many. They start within the queue's limits. */
-export const resumeFailed = ({ executions, tag }: Found, error?: string) =>
-  executions.queue(tag).retryAll({ state: ["dead", "cancelled"], ...(error !== undefined && { error }) })
+/** How many failed executions `resumeFailed` reads at a time. */
+const failedPerPage = 500
+
+/**
+ * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many, and
+ * the ids of those that are `left`, because each needs the name of a step.
+ */
+export const resumeFailed = Effect.fnUntraced(function* ({ executions, tag }: Found, error?: string) {
+  const [queue, filter] = [executions.queue(tag), { ...filters.failed, ...(error !== undefined && { error }) }]
+  // List all first. An execution that fails again at once would otherwise come a second time.
+  const ids: Array<string> = []
+  for (let page = yield* queue.list(filter, { limit: failedPerPage }); page.length > 0;) {
+    ids.push(...page.map(({ id }) => id))
+    page = yield* queue.list(filter, { after: page.at(-1), limit: failedPerPage })
+  }
+  const resumeOne = Effect.fnUntraced(function* (id: string) {
+    const halt = yield* executions.entry([tag, id], "halt")
+    return halt && Resume.needsStep(halt.value) ? "left" : yield* queue.retry(id)
+  }, Tx.transact)
+  const outcomes = yield* Effect.forEach(ids, resumeOne, { concurrency: 32 })
+  return { resumed: outcomes.filter((it) => it === true).length, left: ids.filter((_, i) => outcomes[i] === "left") }
+})
+
+/** Deletes an execution that has ended, so that its idempotency key is free. Returns `false` if there is none. */
+export const remove = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const ref: Ref = [tag, id]
+  const reads = [executions.results.get(ref), executions.journal.has([...ref, "start", ""])] as const
+  const [result, exists] = yield* Tx.transact(Effect.all(reads, together))
+  if (Option.isSome(result)) while (yield* Tx.transact(executions.deleteSome([tag, result.value.at, id])));
+  else if (exists)
+    return yield* invalidInput(
+      `Execution ${id} of workflow ${JSON.stringify(tag)} has not ended, so it was not removed. Interrupt it, and wait for its end`
+    )
+  return Option.isSome(result)
+})

@@ -5,10 +5,10 @@ import { Workflow } from "effect/workflow"
 import { withLongLease } from "../../testing/patience.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { Store } from "../../src/store/Store.ts"
-import * as Workflows from "../../src/workflows/inspect.ts"
+import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { executions, logged, type scenario, step } from "../../testing/workflows/support.ts"
+import { logged, type scenario, step } from "../../testing/workflows/support.ts"
 
 export type Part = Effect.Effect<unknown, unknown, any>
 
@@ -24,8 +24,8 @@ type Scenario = Effect.Success<ReturnType<typeof scenario>>
 export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
 
 /** Does what `weft workflow resume --step` does. */
-export const resumeWith = ({ id, resume, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
-  Effect.andThen(Workflows.choose({ name: "", tag: workflow._tag, queue: "", executions }, id, steps), resume)
+export const resumeWith = ({ call, id, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
+  call(WeftWorkflow.resume(workflow, id, { steps }))
 
 const toolsOf = (log: Array<string>) => {
   const note = (text: string) => Effect.sync(() => void log.push(text))

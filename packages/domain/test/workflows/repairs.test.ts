@@ -80,7 +80,7 @@ describe("the resume of a parent", () => {
     const { child, parent } = yield* family(() =>
       all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
     )
-    yield* Effect.all([parent.resume, aWhile, child.resume, aWhile])
+    yield* Effect.all([parent.resume, aWhile, Effect.flip(Effect.sandbox(child.resume))])
     assert.match((yield* child.job)!.failure!, /which of its steps are undone, after the step "cancel"/)
     yield* Effect.all([resumeWith(child, "book"), parent.result])
     assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
@@ -93,7 +93,7 @@ describe("the resume of a parent", () => {
     const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
     const it = yield* scenario(() => asChild(child), { halts: true })
     yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
-    assert.match((yield* child.job)!.failure!, /--step NAME.*"charge"/)
+    assert.match((yield* child.job)!.failure!, /--step.*charge/)
     card = Effect.void
     yield* Effect.all([resumeWith(child, "charge"), it.result])
   })
@@ -151,8 +151,9 @@ describe("a resume", () => {
     law(`asks before it repeats a step whose error ${how}`, function* ({ does, log }) {
       const charge = flaky(log, "charge")
       const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
-      yield* Effect.all([it.work, it.start, aWhile, it.resume, aWhile])
-      assert.match((yield* it.job)!.failure!, /only if you name it.*--step NAME, with "charge"/)
+      yield* Effect.all([it.work, it.start, aWhile])
+      assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(it.resume))), /not resumed.*--step charge\n/s)
+      assert.match((yield* it.job)!.failure!, /only if you name it.*--step charge\)/)
       assert.deepStrictEqual(log, ["charge", "other"])
       yield* Effect.all([it.send("go"), resumeWith(it, "charge"), it.result])
       assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
@@ -183,8 +184,8 @@ describe("a resume", () => {
         halts: true
       })
       const asks = where === "child" ? child : it
-      yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
-      assert.match((yield* asks.job)!.failure!, /--step NAME, with .*"card"/)
+      yield* Effect.all([it.work, child.work, it.start, aWhile, Effect.exit(it.resume), aWhile])
+      assert.match((yield* asks.job)!.failure!, /--step .*card/)
       assert.deepStrictEqual(log, ["card", "invoice"])
       yield* Effect.all([resumeWith(asks, "card"), it.result])
       assert.deepStrictEqual(log, ["card", "invoice", "card"])

@@ -82,7 +82,7 @@ describe("the journal knows what is owed", () => {
         yield* Effect.all([it.work, it.start, aWhile, aWhile, it.resume, aWhile])
         assert.match((yield* it.job)!.failure!, /can't undo the step "book".*by force/)
         assert.deepStrictEqual([yield* it.state, log.at(-1)], ["failed", "refund"])
-        yield* Effect.all([Workflows.change(found, it.id, "abort"), Effect.exit(it.result)])
+        yield* Effect.all([Workflows.stop(found, it.id, "abort"), Effect.exit(it.result)])
       }
     )
 
@@ -169,7 +169,7 @@ describe("nothing outlives its owner", () => {
       const it = yield* scenario(() => all(undone(does("charge"), "refund"), rest))
       yield* Effect.all([it.work, child.work, it.start, aWhile])
       if (how === "interrupt") yield* it.interrupt
-      if (how === "force") yield* Workflows.change(found, it.id, "abort")
+      if (how === "force") yield* Workflows.stop(found, it.id, "abort")
       yield* Effect.all([aWhile, child.send("truck"), aWhile])
       assert.deepStrictEqual(log, [
         "charge",

@@ -34,7 +34,7 @@ import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
-import { executionDetail, pageOf, shortened } from "./workflows.ts"
+import { changeExecution, executionDetail, pageOf, shortened } from "./workflows.ts"
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
@@ -61,6 +61,7 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const problems = yield* storeProblems
   const kinds = [...(yield* asServer(InspectCollections.kinds))].filter(([name]) => mayRead(viewer, name))
   const { opened, others } = splitByNeed(kinds)
+  const ofWorkflows = Workflows.mapsOf(Workflows.among(opened))
   // The messages of store problems name nodes and files. So only administrators see them, and other users get one
   // general message.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
@@ -68,7 +69,7 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   return {
     ...found,
     mayWrite: found.mayWrite || others.some(({ name }) => mayWrite(viewer, name)),
-    collections: [...found.collections, ...others],
+    collections: [...found.collections, ...others].filter(({ name }) => !ofWorkflows.has(name)),
     store: storeName
   }
 })
@@ -111,10 +112,10 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
     Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
       Effect.map(executionDetail(found, id, nameOf), shortened)
     ).pipe(revealIf(reveal)),
-  "Admin.changeExecution": ({ action, id, queue }: Payload<"Admin.changeExecution">) =>
-    Effect.flatMap(open(queue, "write"), (found) => Workflows.change(found, id, action)),
+  "Admin.changeExecution": ({ action, id, queue, steps }: Payload<"Admin.changeExecution">) =>
+    Effect.flatMap(open(queue, "write"), (found) => changeExecution(found, id, action, steps)),
   "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
-    Effect.flatMap(open(queue, "write"), (found) => Workflows.resumeFailed(found))
+    Effect.flatMap(open(queue, "write"), (found) => Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed))
 })
 
 /**

@@ -69,12 +69,29 @@ export const executionDetail = (
           }
   )
 
+/** Returns whether there was such an execution to change. */
+export const changeExecution = (
+  workflow: Workflows.Found,
+  id: string,
+  action: Answers.ExecutionAction,
+  steps?: ReadonlyArray<string>
+): Effect.Effect<boolean, StoreError, Store> => {
+  if (action === "resume") return Workflows.resume(workflow, id, steps)
+  return action === "remove" ? Workflows.remove(workflow, id) : Workflows.stop(workflow, id, action)
+}
+
+/** Begins a failure with its innermost cause. What the engine says about it follows on a second line. */
+const causeFirst = (failure: string | undefined) => {
+  const [cause, ...outer] = failure?.split(", caused by ").reverse() ?? []
+  return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
+}
+
 const cutIfAny = (json: Answers.Execution["payload"]) => (json === undefined ? undefined : cut(json))
 
 /** The page gets only the beginnings of long values. */
 export const pageOf = (workflow: Workflows.Found, state: Answers.ExecutionState, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
-    rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload) })),
+    rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload), failure: causeFirst(row.failure) })),
     next
   }))
 
@@ -82,5 +99,6 @@ export const pageOf = (workflow: Workflows.Found, state: Answers.ExecutionState,
 export const shortened = (detail: Answers.ExecutionDetail | null): Answers.ExecutionDetail | null =>
   detail && {
     ...detail,
+    failure: causeFirst(detail.failure),
     timeline: detail.timeline.slice(-maxRows).map((event) => ({ ...event, value: cutIfAny(event.value) }))
   }

@@ -76,7 +76,7 @@ const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
         const receipt = yield* Activity.retry(
           Activity.make({ name: "charge", success: Schema.String, error: Schema.String, execute: charge(bank, order) }),
           { times: 1 }
-        )
+        ).pipe(Effect.tapError(() => (order.endsWith("alert") ? counted("alert", order) : Effect.void)))
         if (order.startsWith("large")) {
           const effects = [DurableDeferred.await(Approval), limit] as const
           yield* DurableDeferred.raceAll({ name: "decision", success: Schema.String, error: Schema.Never, effects })

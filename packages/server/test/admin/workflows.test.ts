@@ -49,8 +49,8 @@ it("the command line lists executions by state, and shows their steps and why th
       const { call, clock } = yield* openShop(backend, stuck)
       expect(yield* json("workflow list")).toEqual([
         0,
-        { name: "Order", ready: 0, running: 0, suspended: 2, stalled: 1, failed: 1 },
-        { name: "Shipment", ready: 0, running: 0, suspended: 0, stalled: 0, failed: 0 }
+        { name: "Order", ready: 0, running: 0, suspended: 2, stalled: 1, failed: 1, errors: { count: 0, among: 1 } },
+        { name: "Shipment", ready: 0, running: 0, suspended: 0, stalled: 0, failed: 0, errors: { count: 0, among: 1 } }
       ])
       const [declined, outage] = [
         'The step "charge" has failed, caused by The card of declined was declined',
@@ -180,6 +180,22 @@ it("a resume takes only the name of a step that has failed", () =>
     })
   ))
 
+it("a resume that would do nothing prints a command that works, and a removal frees the key", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json, text } = yield* onFile
+      const { bank, call } = yield* openShop(backend, { "declined-alert": "failed" })
+      bank.isMended = true
+      expect(yield* json("workflow resume Order --failed")).toEqual([1, 0])
+      expect(yield* json("workflow remove Order declined-alert")).toEqual([1])
+      const { errors } = yield* text("workflow resume Order declined-alert")
+      expect(yield* text(/^ +weft (.*)$/m.exec(errors)![1]!)).toMatchObject({ exitCode: 0 })
+      yield* call(reaches("declined-alert", "ended"))
+      expect(yield* json("workflow remove Order declined-alert")).toEqual([0, expect.any(String)])
+      expect(yield* json("workflow show Order declined-alert")).toEqual([2])
+    })
+  ))
+
 it("a refund that fails is a problem until it is resumed, and then the defect that has caused it is one", () =>
   run(
     Effect.gen(function* () {
@@ -219,6 +235,8 @@ it("the page and the metrics show workflows apart from job queues, with pages an
         queues: [],
         workflows: [{ name: "Order", queue: { mayWrite: false }, counts: { suspended: 51, stalled: 1, failed: 1 } }]
       })
+      expect((yield* ada["Admin.status"]()).collections).toEqual([])
+      expect((yield* show)!.failure).toMatch(/^The card of declined was declined\n/)
       const first = yield* ada["Admin.executions"]({ queue, state: "suspended" })
       const second = yield* ada["Admin.executions"]({ queue, state: "suspended", cursor: first.next })
       expect([first.rows.length, second.rows.length, second.next]).toEqual([50, 1, undefined])

@@ -60,10 +60,12 @@ export class Operator {
     })
   }
 
-  resume(start: Start = this.root) {
+  resume(start: Start = this.root, steps?: ReadonlyArray<string>) {
     return Effect.flatMap(idOf(start), (id) => {
       this.ledger.note({ what: "resuming", life: start.life })
-      return workflowOf(start.halts).resume(id)
+      // The state may have changed since the operator has looked, and a resume at a random time may be needless.
+      const resume = WeftWorkflow.resume(workflowOf(start.halts), id, { steps })
+      return Effect.catchReason(resume, "StoreError", "InvalidInput", () => Effect.void)
     })
   }
 
@@ -92,7 +94,7 @@ export class Operator {
           this.ended.add(life)
         } else if (it.state === "failed" && this.ledger.now() > since + maxFlawMillis / 2) {
           this.ledger.note({ what: "halted", life, value: `${it.failure}` })
-          yield* this.repair(it.start, it.id, `${it.failure}`)
+          yield* this.repair(it.start, it.id, `${it.failure}`, it.steps)
         }
       }
       return found.every(({ state }) => state === "ended")
@@ -100,23 +102,19 @@ export class Operator {
   }
 
   /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
-  private repair(start: Start, id: string, failure: string) {
+  private repair(start: Start, id: string, failure: string, steps: ReadonlyArray<string> = []) {
     return Effect.gen({ self: this }, function* () {
       const [{ life }, found] = [start, start.halts ? halting! : undoing!]
       const halts = this.halts.get(life) ?? 0
       this.halts.set(life, halts + 1)
       if (failure.includes("interrupt the execution by force")) {
         this.ledger.note({ what: "interrupting", life })
-        return yield* inspect.change(found, id, "abort")
+        return yield* inspect.stop(found, id, "abort")
       }
       if (halts === maxResumes) return yield* this.interrupt(start)
-      const names: ReadonlyArray<string> = JSON.parse(`[${/--step NAME, with (".*?")\)/.exec(failure)?.[1] ?? ""}]`)
-      const name = names.includes("none") ? "none" : /name it.*planned </.test(failure) ? names.at(-1) : undefined
-      if (name !== undefined) {
-        this.ledger.note({ what: "names", life, value: name })
-        yield* inspect.choose(found, id, [name])
-      }
-      yield* this.resume(start)
+      const name = /"none"|--step none/.test(failure) ? "none" : /name it.*planned </.test(failure) ? steps.at(-2) : undefined
+      if (name !== undefined) this.ledger.note({ what: "names", life, value: name })
+      yield* this.resume(start, steps.length === 0 ? undefined : [name ?? "none"])
     })
   }
 

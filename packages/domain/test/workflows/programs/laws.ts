@@ -40,8 +40,8 @@ const hasCounted = (life: Life, { at, run }: Event): boolean =>
 const offersSource = (life: Life, halt: string, error: string): boolean => {
   const id = life.all("fails").find(({ value }) => value!.endsWith(error))?.node
   const node = ownNodes(life.start.program).find((it) => it.id === id)
-  const name = node === undefined ? "child/" : is(node, "item") ? "DurableQueue/" : `${nameOf(node)}"`
-  return halt.split("--step NAME")[1]?.includes(`"${name}`) === true
+  const name = node === undefined ? "child/" : is(node, "item") ? "DurableQueue/" : `${nameOf(node)}["']`
+  return new RegExp(`--step .*${name}`).test(halt)
 }
 
 const compensations: Record<string, Law> = {

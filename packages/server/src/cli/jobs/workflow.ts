@@ -1,4 +1,4 @@
-/** The command `weft workflow`. It lists, shows, interrupts and resumes the executions of durable workflows. */
+/** The command `weft workflow`. It lists, shows, interrupts, resumes and removes the executions of workflows. */
 import * as Console from "effect/Console"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -8,9 +8,10 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { cut, dateOf } from "../../admin/columns.ts"
-import { byIdOrKey, executionDetail, executionsIn } from "../../admin/workflows.ts"
+import { byIdOrKey, changeExecution, executionDetail, executionsIn } from "../../admin/workflows.ts"
 import {
   type Execution,
+  type ExecutionAction,
   type ExecutionDetail,
   type ExecutionEvent,
   ExecutionState
@@ -72,7 +73,11 @@ const list = Command.make(
     if (Option.isNone(name)) {
       if (states.length > 0) return yield* refuse("--state needs the name of a workflow.")
       const rows = yield* Effect.forEach(yield* all, (each) =>
-        Effect.map(Workflows.summaryOf(each), ({ counts }) => ({ name: each.name, ...counts }))
+        Effect.zipWith(Workflows.summaryOf(each), Workflows.recentErrors(each), ({ counts }, errors) => ({
+          name: each.name,
+          ...counts,
+          errors: json ? errors : `${errors.count} of the last ${errors.among}`
+        }))
       )
       if (rows.length === 0) yield* Console.error("This store has no workflow that you may read.")
       return yield* printRows(json, rows)
@@ -145,19 +150,22 @@ const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: st
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
   executions: ReadonlyArray<string>,
-  action: Parameters<typeof Workflows.change>[2],
-  json: boolean
+  action: ExecutionAction,
+  json: boolean,
+  steps?: ReadonlyArray<string>
 ) {
-  const left: Array<string> = []
+  const [left, refusals]: [Array<string>, Array<string>] = [[], []]
   for (const text of executions) {
     const id = yield* byIdOrKey(workflow, text, (id) =>
-      Effect.map(Workflows.change(workflow, id, action), (isDone) => (isDone ? id : undefined))
-    )
+      Effect.map(changeExecution(workflow, id, action, steps), (isDone) => (isDone ? id : undefined))
+    ).pipe(Effect.catchReason("StoreError", "InvalidInput", ({ message }) => Effect.succeed({ message })))
     if (id === undefined) left.push(text)
+    else if (typeof id !== "string") refusals.push(id.message)
     else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
   }
-  if (left.length > 0)
-    return yield* new NothingThere({ message: `There is no execution ${left.join(", ")}, or it has ended already.` })
+  const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has ended already"}.`
+  if (refusals.length > 0) return yield* refuse([...refusals, ...(left.length > 0 ? [message] : [])].join("\n"))
+  if (left.length > 0) return yield* new NothingThere({ message })
 })
 
 const interrupt = Command.make(
@@ -174,19 +182,6 @@ const interrupt = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
 
-/** Records which failed steps of an execution a resume shall run again. Refuses names that are not among them. */
-const choose = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string, steps: ReadonlyArray<string>) {
-  const names = yield* byIdOrKey(workflow, text, (id) =>
-    Effect.map(Workflows.choose(workflow, id, steps), (all) => (all.length > 0 ? all : undefined))
-  )
-  if (names === undefined)
-    return yield* refuse(`${text} is no failed execution with a step to name. Nothing was resumed.`)
-  if (!steps.every((step) => names.includes(step)))
-    return yield* refuse(
-      `--step must be one of ${names.map((each) => JSON.stringify(each)).join(", ")}. Nothing was resumed.`
-    )
-})
-
 const resume = Command.make(
   "resume",
   {
@@ -199,7 +194,7 @@ const resume = Command.make(
     ),
     error: optional(Flag.String("error"), "With --failed, only those whose error contains this text"),
     steps: Flag.String("step").pipe(
-      Flag.withDescription("The step to run, if the error of one execution asks for it. Repeat it for several"),
+      Flag.withDescription("The step to run, if the error of one execution asks for it. Repeat it for several. none repeats no step"),
       Flag.atLeast(0)
     )
   },
@@ -209,15 +204,31 @@ const resume = Command.make(
     if (steps.length > 0 && executions.length !== 1)
       return yield* refuse("--step needs one execution. Nothing was resumed.")
     const workflow = yield* open(name)
-    if (steps.length > 0) yield* choose(workflow, executions[0]!, steps)
-    if (!failed) return yield* change(workflow, executions, "resume", json)
-    yield* printValue(json, yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error)))
+    if (!failed) return yield* change(workflow, executions, "resume", json, steps.length > 0 ? steps : undefined)
+    const { left, resumed } = yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error))
+    yield* printValue(json, resumed)
+    if (left.length === 0) return
+    yield* Console.error(`Not resumed, because each needs --step: ${left.length}. The first one follows.`)
+    yield* change(workflow, left.slice(0, 1), "resume", json)
   }, inStore)
 ).pipe(
   Command.withDescription("Runs failed or stalled executions again, from the step that has failed. Prints their ids")
 )
 
+const remove = Command.make(
+  "remove",
+  { ...target, name, executions: Argument.atLeast(execution, 1) },
+  Effect.fnUntraced(function* ({ executions, json, name }) {
+    yield* onlyInNamedPlace
+    yield* change(yield* open(name), executions, "remove", json)
+  }, inStore)
+).pipe(
+  Command.withDescription(
+    "Deletes executions that have ended, so that their keys start new ones. The steps of those have the same idempotency keys. Prints their ids"
+  )
+)
+
 export const workflow = Command.make("workflow").pipe(
-  Command.withDescription("Lists, shows, interrupts and resumes the executions of workflows"),
-  Command.withSubcommands([list, show, interrupt, resume])
+  Command.withDescription("Lists, shows, interrupts, resumes and removes the executions of workflows"),
+  Command.withSubcommands([list, show, interrupt, resume, remove])
 )

@@ -78,7 +78,9 @@ export const Workflow = Struct({
   /** The job queue of its runs. Calls name the workflow by it. */
   queue: Queue,
   /** Only the first 1,000 stalled executions count as `stalled`. Further ones count as `suspended`. */
-  counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num })
+  counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num }),
+  /** How many of the executions that have ended last have an error or a defect. `among` is at most 200. */
+  errors: Struct({ count: Num, among: Num })
 })
 export type Workflow = typeof Workflow.Type
 
@@ -280,6 +282,8 @@ export const ExecutionDetail = Struct({
   ...Execution.fields,
   /** Its value, or its error. */
   result: optional(Json),
+  /** Set if a resume must name one of these steps. `none` repeats no step. */
+  steps: optional(List(Text)),
   isInterrupting: Flag,
   /** The compensations that a failure would run. After the execution has ended, those that never ran. */
   owed: Schema.Array(Schema.String),
@@ -293,8 +297,8 @@ export const ExecutionDetail = Struct({
 })
 export type ExecutionDetail = typeof ExecutionDetail.Type
 
-/** `abort` ends an execution at once, without its compensations. */
-export const ExecutionAction = Literals(["resume", "interrupt", "abort"])
+/** `abort` ends an execution at once, without its compensations. `remove` deletes one that has ended. */
+export const ExecutionAction = Literals(["resume", "interrupt", "abort", "remove"])
 export type ExecutionAction = typeof ExecutionAction.Type
 
 // Data ---------------------------------------------------------------------------------------------------------------

@@ -120,9 +120,9 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.executions", { queue, state: Answers.ExecutionState, cursor, reveal }, Answers.Executions),
   /** `id` may also be the idempotency key. */
   call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
-  /** Returns whether there was such an execution that had not ended. */
-  call("Admin.changeExecution", { queue, id, action: Answers.ExecutionAction }, Schema.Boolean),
-  /** Returns the number of executions that were resumed. */
+  /** Returns whether there was such an execution to change. `steps` are those that a resume repeats. */
+  call("Admin.changeExecution", { queue, id, action: Answers.ExecutionAction, steps: Schema.optional(Schema.Array(Schema.String)) }, Schema.Boolean),
+  /** Returns the number of executions that were resumed. Leaves those that need the name of a step. */
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
   /** The sizes and parts of at most `pageRows` collections. Leaves out those that the caller may not read. */
