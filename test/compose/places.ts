@@ -134,9 +134,7 @@ export const places: ReadonlyArray<Place> = [
   place(
     "the function of a workflow",
     "workflow",
-    inWorkflow((name) =>
-      Effect.andThen(act(name), DurableClock.sleep({ name: "replay", duration: 2 }))
-    )
+    inWorkflow((name) => Effect.andThen(act(name), DurableClock.sleep({ name: "replay", duration: 2 })))
   ),
   place(
     "a step",

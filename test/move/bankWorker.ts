@@ -71,12 +71,9 @@ const step = (name: string) =>
   Activity.make({ name, execute: Effect.orDie(counters.steps.add(1)) }).annotate(ClusterSchema.WithTransaction, true)
 
 const audits = Audit.toLayer(() =>
-  Effect.all(
-    [step("open"), DurableClock.sleep({ name: "wait", duration: 1_000 }), step("close")],
-    {
-      discard: true
-    }
-  )
+  Effect.all([step("open"), DurableClock.sleep({ name: "wait", duration: 1_000 }), step("close")], {
+    discard: true
+  })
 )
 
 const audit = Effect.gen(function* () {

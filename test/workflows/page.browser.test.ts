@@ -12,7 +12,13 @@ import { missing } from "../../packages/backends/test/services/kit.ts"
 import { served } from "../../packages/server/test/admin/servedPage.ts"
 import { openShop } from "../../packages/server/test/admin/shop.ts"
 
-const orders = { declined: "failed", "declined-2": "failed", "declined-alert": "failed", outage: "stalled", large: "suspended" } as const
+const orders = {
+  declined: "failed",
+  "declined-2": "failed",
+  "declined-alert": "failed",
+  outage: "stalled",
+  large: "suspended"
+} as const
 
 const onCall = async (url: string, mend: () => void) => {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
@@ -42,7 +48,10 @@ const onCall = async (url: string, mend: () => void) => {
   await press("Yes")
   await see("Open each of the others")
   await follow(/declined-alert/)
-  await panel.getByRole("alert").getByText(/^The card of declined-alert/).waitFor()
+  await panel
+    .getByRole("alert")
+    .getByText(/^The card of declined-alert/)
+    .waitFor()
   await press("Repeat “charge”")
   await press("Yes")
   await press("Remove")

@@ -40,7 +40,9 @@ const epochMillis = 1_767_225_600_000
 
 /** Effect hashes the ids of executions with WebCrypto. Simulated time would run on while its threads work. */
 const promptCrypto = withDigest(crypto, async (algorithm, data) => {
-  const bytes = ArrayBuffer.isView(data) ? new Uint8Array(data.buffer, data.byteOffset, data.byteLength) : new Uint8Array(data)
+  const bytes = ArrayBuffer.isView(data)
+    ? new Uint8Array(data.buffer, data.byteOffset, data.byteLength)
+    : new Uint8Array(data)
   return Uint8Array.from(hash(typeof algorithm === "string" ? algorithm : algorithm.name, bytes, "buffer")).buffer
 })
 

@@ -172,13 +172,15 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
   const [cause, ...rest] = failure?.split("\n") ?? []
   return (
     <>
-      <Alert>{(state === "stalled" || state === "failed") && cause !== undefined ? (
+      <Alert>
+        {(state === "stalled" || state === "failed") && cause !== undefined ? (
           <>
             <strong>{cause}</strong>
             {rest.length > 0 && <br />}
             {rest.join(" ")}
           </>
-        ) : undefined}</Alert>
+        ) : undefined}
+      </Alert>
       <Facts
         facts={{
           State: (

@@ -35,7 +35,10 @@ export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
     title: "ended with an error",
     class: "number",
     cell: ({ errors, queue }) => (
-      <a class={errors.count === 0 ? "muted" : "strong"} href={link("workflows", { queue: queue.name, state: "ended" })}>
+      <a
+        class={errors.count === 0 ? "muted" : "strong"}
+        href={link("workflows", { queue: queue.name, state: "ended" })}
+      >
         {errors.among === 0 ? "0" : `${errors.count} of the last ${errors.among}`}
       </a>
     )
@@ -70,7 +73,8 @@ const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow:
           confirm={`Resume ${some(counts.failed, "failed execution")}?`}
           run={(admin) => admin["Admin.resumeFailed"]({ queue })}
           done={(n) =>
-            `Resumed ${some(n, "execution")}. ${n < counts.failed ? "Open each of the others, and choose its step." : "They start within the limits of the workflow."}`}
+            `Resumed ${some(n, "execution")}. ${n < counts.failed ? "Open each of the others, and choose its step." : "They start within the limits of the workflow."}`
+          }
         >
           Resume all failed
         </Action>

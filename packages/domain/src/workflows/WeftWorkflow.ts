@@ -137,7 +137,9 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
     // An unknown execution or a refusal is a defect, except if the caller is a workflow. A workflow may replay this call
     // after the other execution has ended or expired, and a defect would then make it undo its own steps.
     const isInWorkflow = (yield* CurrentRun) !== undefined
-    const isFound = yield* interrupt || isInWorkflow ? executions.resume(ref, interrupt) : Resume.resume(executions, ref)
+    const isFound = yield* interrupt || isInWorkflow
+      ? executions.resume(ref, interrupt)
+      : Resume.resume(executions, ref)
     if (isFound || isInWorkflow || (yield* executions.results.has(ref))) return
     const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
     return yield* Effect.die(new Error(text))

@@ -137,7 +137,8 @@ const halt = Effect.fnUntraced(function* (
   const listed = names.slice(0, maxNamed).map((name) => JSON.stringify(name))
   const command = (step: string) => commandOf(run.shared.executions, "resume", run.ref, "--step", step)
   const how = names.length === 1 ? command(names[0]!) : `${command("NAME")}, with ${listed.join(", ")}`
-  const what = names.length === 0 ? text : `${text} (${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}${how})`
+  const what =
+    names.length === 0 ? text : `${text} (${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}${how})`
   const message = isInCompensation
     ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
     : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`

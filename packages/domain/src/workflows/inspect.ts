@@ -43,14 +43,18 @@ export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
     if (!journal.endsWith("/journal")) return []
     const engine = journal.slice(0, -"/journal".length)
     const prefix = `${engine}/runs/`
-    return names.flatMap((queue) => (queue.startsWith(prefix) ? of(new Executions(engine), queue.slice(prefix.length)) : []))
+    return names.flatMap((queue) =>
+      queue.startsWith(prefix) ? of(new Executions(engine), queue.slice(prefix.length)) : []
+    )
   })
 
 /** Returns the names of the maps in which the engines of these workflows keep their executions. */
 export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
   new Set(
     workflows.flatMap(({ executions }) =>
-      ["journal", "inbox", "unsettled", "results", "ended", "watchers", "waits"].map((map) => `${executions.name}/${map}`)
+      ["journal", "inbox", "unsettled", "results", "ended", "watchers", "waits"].map(
+        (map) => `${executions.name}/${map}`
+      )
     )
   )
 
@@ -120,7 +124,8 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
  */
 const [maxLatest, defectMillis] = [200, 3_600_000]
 
-const latestEnded = ({ executions, tag }: Found) => executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
+const latestEnded = ({ executions, tag }: Found) =>
+  executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
 
 /** Counts those of the latest `maxLatest` executions that have ended with an error, expected or not. */
 export const recentErrors = (found: Found) =>

@@ -50,7 +50,11 @@ type Row = Omit<Execution<unknown>, "payload"> & { readonly payload: unknown }
 type Place = { readonly after?: DJobs.Job<any>; readonly cursor?: string }
 type Page = readonly [ReadonlyArray<Row>, Option.Option<Place>]
 
-const pageOf = (found: inspect.Found, state: inspect.State, { after, cursor }: Place): Effect.Effect<Page, StoreError, Store> =>
+const pageOf = (
+  found: inspect.Found,
+  state: inspect.State,
+  { after, cursor }: Place
+): Effect.Effect<Page, StoreError, Store> =>
   state === "ended"
     ? Effect.map(inspect.ended(found, { cursor, limit }), ({ next, rows }) => [
         rows,
@@ -72,10 +76,19 @@ const pageOf = (found: inspect.Found, state: inspect.State, { after, cursor }: P
 export const list = <W extends Workflow.Any>(
   workflow: W,
   options: { readonly state: inspect.State }
-): Stream.Stream<Execution<W["payloadSchema"]["Type"]>, StoreError, WorkflowEngine | W["payloadSchema"]["DecodingServices"]> =>
-  Stream.paginate<Place, Row, StoreError, WorkflowEngine>({}, (place) => withWorkflow(workflow, (found) => pageOf(found, options.state, place))).pipe(
+): Stream.Stream<
+  Execution<W["payloadSchema"]["Type"]>,
+  StoreError,
+  WorkflowEngine | W["payloadSchema"]["DecodingServices"]
+> =>
+  Stream.paginate<Place, Row, StoreError, WorkflowEngine>({}, (place) =>
+    withWorkflow(workflow, (found) => pageOf(found, options.state, place))
+  ).pipe(
     Stream.mapEffect((row) =>
-      Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({ ...row, payload }))
+      Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({
+        ...row,
+        payload
+      }))
     )
   )
 
@@ -105,5 +118,8 @@ export const resume = (
  * - Errors: `InvalidInput` if the execution has not ended.
  * - Cost: one commit for each 500 entries of its journal. If it is interrupted between two, call it again.
  */
-export const remove = (workflow: Workflow.Any, executionId: string): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
+export const remove = (
+  workflow: Workflow.Any,
+  executionId: string
+): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
   withWorkflow(workflow, (found) => inspect.remove(found, executionId))

@@ -17,14 +17,23 @@ law("a list has all executions in its state, and only those of its engine", func
   yield* Effect.forEach(keys, (key) => it.call(it.workflow.execute({ key }, { discard: true })))
   yield* Effect.all([it.work, it.start, aWhile])
   const list = (state: inspect.State) => Stream.runCollect(WeftWorkflow.list(it.workflow, { state }))
-  assert.sameMembers((yield* it.call(list("suspended"))).map(({ payload }) => Option.getOrThrow(payload).key), keys)
-  assert.deepStrictEqual((yield* it.call(list("ended"))).map(({ id, outcome }) => [id, outcome]), [[it.id, "failure"]])
+  assert.sameMembers(
+    (yield* it.call(list("suspended"))).map(({ payload }) => Option.getOrThrow(payload).key),
+    keys
+  )
+  assert.deepStrictEqual(
+    (yield* it.call(list("ended"))).map(({ id, outcome }) => [id, outcome]),
+    [[it.id, "failure"]]
+  )
   assert.deepStrictEqual([yield* it.call(list("failed")), yield* other.call(list("suspended"))], [[], []])
   assert.deepStrictEqual(yield* inspect.recentErrors(inspect.of(executions, "Law")), { count: 1, among: 1 })
 })
 
 law("a removal frees the key of an ended execution, and joins a transaction", function* ({ log }) {
-  const pay = step("pay", Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key)))
+  const pay = step(
+    "pay",
+    Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key))
+  )
   const it = yield* scenario(() => all(pay, signal("go"), fails))
   const remove = it.call(WeftWorkflow.remove(it.workflow, it.id))
   assert.isFalse(yield* remove)
@@ -44,7 +53,8 @@ law("a refused resume has a command for the shell, and mended code goes on witho
   const command = `weft workflow resume shop/Law ${it.id} --step 'Ada'\\''s card'`
   for (const resume of [it.resume, resumeWith(it, "invoice")]) assert.include(yield* whyNot(resume), command)
   const [found] = inspect.among(["shop/journal", "shop/runs/Law"])
-  assert.include((yield* inspect.show(found!, it.id))!.failure, command)
+  const [failed] = yield* it.call(Stream.runCollect(WeftWorkflow.list(it.workflow, { state: "failed" })))
+  assert.include(failed!.failure, command)
   assert.deepStrictEqual(yield* inspect.resumeFailed(found!), { resumed: 0, left: [it.id] })
   rest = does("ship")
   yield* Effect.all([resumeWith(it), it.result])

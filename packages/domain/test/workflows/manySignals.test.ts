@@ -19,7 +19,10 @@ const pay = Tx.fn("pay")(function* (id: string) {
 
 const invoice = (id: string) => {
   const payment = (number: number) =>
-    transactional(`payment ${number}`, Effect.flatMap(payments.get([id, number]), (it) => Tx.check(Option.isSome(it))))
+    transactional(
+      `payment ${number}`,
+      Effect.flatMap(payments.get([id, number]), (it) => Tx.check(Option.isSome(it)))
+    )
   const untilPaid = Effect.forEach([0, 1, 2, 3, 4, 5, 6, 7], payment)
   const count = Effect.map(payments.keys({ prefix: [id] }), ({ length }) => length)
   const close = transactional("close", Effect.andThen(closed.add(id), count))

@@ -15,7 +15,7 @@ const added = (log: Array<string>, name: string, before: Next): Part =>
 const rounds = (round: (i: number) => Part) => Effect.forEach([1, 2, 3], round, { discard: true })
 
 const open = DSet.make("open", { value: Schema.Int })
-const any = { success: Schema.Any, error: Schema.Any }
+const schemas = { success: Schema.String, error: Schema.Never }
 
 /** Each of these waits for 10 seconds, or until the test opens its round. */
 const successors: Record<string, readonly [keyof Next, (name: string, i: number) => Part]> = {
@@ -23,7 +23,7 @@ const successors: Record<string, readonly [keyof Next, (name: string, i: number)
   "a signal": ["signal", (name) => signal(name)],
   "a step that waits for data": ["step", (name, i) => transactional(name, Effect.flatMap(open.has(i), Tx.check))],
   "a step that waits for a signal": ["step", (name) => step(name, signal(name))],
-  "a race": ["race", (name) => DurableDeferred.raceAll({ name, ...any, effects: [signal(name)] })]
+  "a race": ["race", (name) => DurableDeferred.raceAll({ name, ...schemas, effects: [signal(name)] })]
 }
 
 for (const [what, [kind, wait]] of Object.entries(successors))

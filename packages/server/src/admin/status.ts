@@ -80,7 +80,13 @@ const checkJobs = Effect.fnUntraced(function* (
   const facts = { ...look, queue, sample }
   if (found === undefined || entry.kind === "unreadable") return { queue, problems: yield* jobProblems(facts) }
   const summary = yield* Workflows.summaryOf(found)
-  const workflow = { name: found.name, tag: found.tag, queue, counts: summary.counts, errors: yield* Workflows.recentErrors(found) }
+  const workflow = {
+    name: found.name,
+    tag: found.tag,
+    queue,
+    counts: summary.counts,
+    errors: yield* Workflows.recentErrors(found)
+  }
   return { queue, workflow, problems: yield* workflowProblems(facts, found, summary) }
 })
 

@@ -3,6 +3,7 @@
  * run had begun what follows that step. The answer is stored, because later runs will have begun it in any case.
  */
 import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../backend/copies.ts"
 import type { WorkflowRun } from "../run/WorkflowRun.ts"
 import { choiceOf, labelIn, labelOf, partsOf, prefixes, type Stored, type Values } from "../stored/entries.ts"
 
@@ -46,7 +47,7 @@ interface Patches {
   readonly asked: Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>
 }
 
-const ofRuns = new WeakMap<WorkflowRun, Patches>()
+const ofRuns = sharedByCopies("patches", () => new WeakMap<WorkflowRun, Patches>())
 
 export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: string, before: Next) {
   const { journal, nowMillis: at } = run

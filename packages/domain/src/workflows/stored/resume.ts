@@ -39,18 +39,26 @@ export const resume = Effect.fnUntraced(function* (executions: Executions, ref: 
     return yield* refuse(
       `it has ended without success. To run it again from its start, remove it, and start it anew: ${commandOf(executions, "remove", ref)}`
     )
-  if (entry === undefined || (job !== undefined && job.state !== "dead" && job.state !== "cancelled")) {
-    if (steps === undefined || job === undefined) return yield* executions.resume(ref)
-    return yield* refuse(`it has no failed step to name. Resume it without one: ${commandOf(executions, "resume", ref)}`)
-  }
   if (result !== undefined) return false
+  if (entry === undefined || (job !== undefined && job.state !== "dead" && job.state !== "cancelled")) {
+    if (steps?.some((step) => step !== none) !== true) return yield* executions.resume(ref)
+    if (!(yield* executions.journal.has([...ref, "start", ""]))) return false
+    return yield* refuse(
+      `it has no failed step to name. Resume it without one: ${commandOf(executions, "resume", ref)}`
+    )
+  }
   const halt = entry.value
   const names = stepsOf(halt)
   const unknown = steps?.find((step) => !names.includes(step))
   if (steps === undefined ? needsStep(halt) : unknown !== undefined) {
-    const why = unknown === undefined ? "Weft can't tell which step is safe to repeat" : `it can't repeat ${JSON.stringify(unknown)}`
+    const why =
+      unknown === undefined
+        ? "Weft can't tell which step is safe to repeat"
+        : `it can't repeat ${JSON.stringify(unknown)}`
     const commands = names.map((name) => `\n  ${commandOf(executions, "resume", ref, "--step", name)}`).join("")
-    return yield* refuse(`${why}. Name the step, or "${none}" if you have mended the code. WeftWorkflow.resume takes these names as steps.${commands}`)
+    return yield* refuse(
+      `${why}. Name the step, or "${none}" if you have mended the code. WeftWorkflow.resume takes these names as steps.${commands}`
+    )
   }
   if (steps !== undefined) {
     const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step] ?? []), isChosen: true }

@@ -112,7 +112,11 @@ export class Operator {
         return yield* inspect.stop(found, id, "abort")
       }
       if (halts === maxResumes) return yield* this.interrupt(start)
-      const name = /"none"|--step none/.test(failure) ? "none" : /name it.*planned </.test(failure) ? steps.at(-2) : undefined
+      const name = /"none"|--step none/.test(failure)
+        ? "none"
+        : /name it.*planned </.test(failure)
+          ? steps.at(-2)
+          : undefined
       if (name !== undefined) this.ledger.note({ what: "names", life, value: name })
       yield* this.resume(start, steps.length === 0 ? undefined : [name ?? "none"])
     })

@@ -194,7 +194,9 @@ const resume = Command.make(
     ),
     error: optional(Flag.String("error"), "With --failed, only those whose error contains this text"),
     steps: Flag.String("step").pipe(
-      Flag.withDescription("The step to run, if the error of one execution asks for it. Repeat it for several. none repeats no step"),
+      Flag.withDescription(
+        "The step to run, if the error of one execution asks for it. Repeat it for several. none repeats no step"
+      ),
       Flag.atLeast(0)
     )
   },

@@ -121,7 +121,11 @@ export class AdminRpcs extends RpcGroup.make(
   /** `id` may also be the idempotency key. */
   call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
   /** Returns whether there was such an execution to change. `steps` are those that a resume repeats. */
-  call("Admin.changeExecution", { queue, id, action: Answers.ExecutionAction, steps: Schema.optional(Schema.Array(Schema.String)) }, Schema.Boolean),
+  call(
+    "Admin.changeExecution",
+    { queue, id, action: Answers.ExecutionAction, steps: Schema.optional(Schema.Array(Schema.String)) },
+    Schema.Boolean
+  ),
   /** Returns the number of executions that were resumed. Leaves those that need the name of a step. */
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
