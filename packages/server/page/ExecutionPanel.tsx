@@ -181,6 +181,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
           </>
         ) : undefined}
       </Alert>
+      {outcome !== "success" && <Json title="Error" value={execution.result} />}
       <Facts
         facts={{
           State: (
@@ -207,7 +208,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
       {workflow.queue.mayWrite && <Buttons execution={execution} queue={workflow.queue.name} />}
       <Timeline execution={execution} workflow={workflow} />
       <Json title="Payload" value={execution.payload} />
-      <Json title={outcome === "success" ? "Result" : "Error"} value={execution.result} />
+      {outcome === "success" && <Json title="Result" value={execution.result} />}
       <Failures title="Failed runs" failures={execution.failures} />
     </>
   )
