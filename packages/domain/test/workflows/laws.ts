@@ -1,15 +1,14 @@
 /** Runs a small program in simulated time on a distant store. */
 import { it as test } from "@effect/vitest"
-import { Effect, Logger, type Scope } from "effect"
-import { WebCrypto } from "effect/crypto/WebCrypto"
+import { Clock, Effect, Logger, type Scope } from "effect"
 import { Workflow } from "effect/workflow"
 import { withLongLease } from "../../testing/patience.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { Store } from "../../src/store/Store.ts"
-import * as Workflows from "../../src/workflows/inspect.ts"
+import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { executions, logged, promptCrypto, type scenario, step } from "../../testing/workflows/support.ts"
+import { logged, type scenario, step } from "../../testing/workflows/support.ts"
 
 export type Part = Effect.Effect<unknown, unknown, any>
 
@@ -17,13 +16,16 @@ export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discar
 export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
+export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
+  Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
+
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
 export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
 
 /** Does what `weft workflow resume --step` does. */
-export const resumeWith = ({ id, resume, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
-  Effect.andThen(Workflows.choose({ name: "", tag: workflow._tag, queue: "", executions }, id, steps), resume)
+export const resumeWith = ({ call, id, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
+  call(WeftWorkflow.resume(workflow, id, { steps }))
 
 const toolsOf = (log: Array<string>) => {
   const note = (text: string) => Effect.sync(() => void log.push(text))
@@ -53,7 +55,6 @@ export const law = (
       Effect.timeout("1 hour"),
       Effect.scoped,
       withLongLease,
-      Effect.provideService(WebCrypto, promptCrypto),
       Effect.provide(Logger.layer([])),
       (self) => new Sim().run(self)
     )

@@ -14,9 +14,9 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Write } from "../../core/commits/Commit.ts"
+import type { TurnRequest, Write } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
-import { distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { concat, distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { channelOf } from "../../core/keys/Channels.ts"
@@ -43,6 +43,9 @@ const slowCommits = 6
 /** The most members of a turn, and the most keys and ranges that it fetches for them. */
 export const maxMembers = 256
 const maxReads = 4096
+
+/** The most rows of a range that a member reads ahead for the others. */
+const maxRowsAhead = 1024
 
 /** A transaction in line. */
 export interface Place {
@@ -101,6 +104,10 @@ export class Turn {
    */
   private admitted: ReadonlyArray<Place> = []
   readonly members = new Set<Place>()
+  /** What later members will read. The next fetch of any member brings it along (`reads/Fetcher.ts`). */
+  expected: Reads = noReads
+  /** The names of the ranges in which a member has read ahead. */
+  private readonly rangesReadAhead = new Set<Key>()
   /** The key of the priority cell that the process has written for this turn, if any. */
   sharedKey: Key | undefined = undefined
   /**
@@ -150,7 +157,8 @@ export class Turn {
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       // If no commit has ended the turn in the store, a separate call must end it.
-      if (this.isInStore && !hasEnded) yield* Effect.exit(this.ask([], noReads))
+      if (this.isInStore && !hasEnded)
+        yield* Effect.exit(inTime(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
     })
   }
 
@@ -171,10 +179,12 @@ export class Turn {
       const places = this.coveredWaiters()
       if (places[0] !== undefined) places[0].wasOldest = true
       const reads = backend.readCache === undefined ? noReads : readsOf(places)
+      backend.readCache?.expectTurn?.(reads)
       const footprint = Footprint.ofTurn(this.spots)
       if (backend.capabilities.hasKeyTurns === true) {
         this.isInStore = true
-        const reply = yield* this.ask([...this.spots], reads)
+        // The grant brings the priority cells. Otherwise the members could defeat a priority that began during the wait.
+        const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.spots]) }))
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
       }
@@ -183,13 +193,9 @@ export class Turn {
     })
   }
 
-  /**
-   * Asks the store for a turn on `spots`, and fetches `reads` in the same call. Each such request ends the previous
-   * turn in this slot, so a request without spots only ends the turn.
-   */
-  private ask(spots: ReadonlyArray<Spot>, reads: Reads) {
-    const turn = { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
-    return Effect.timeout(this.engine.backend.read({ ...reads, turn }), maxTurnWaitMillis + turnLeaseMillis)
+  /** Each request for a turn ends the previous turn in this slot, so a request without spots only ends the turn. */
+  private requestFor(spots: ReadonlyArray<Spot>): TurnRequest {
+    return { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
   }
 
   /** Returns the oldest waiters whose spots all belong to this turn. */
@@ -260,6 +266,19 @@ export class Turn {
     return Deferred.await(this.blocked.get(place)!)
   }
 
+  /**
+   * Called when a member has read the first `limit` rows of a range. If further members change that range, they mostly
+   * want the rows after these, as with the first free seat. `keysOf` returns the keys that so many rows lead to. It may
+   * suspend the member, which then calls this again.
+   */
+  readAhead(name: Key, limit: number, keysOf: (rows: number) => ReadonlyArray<Key>): void {
+    if (this.rangesReadAhead.has(name) || ![...this.spots].some(({ start }) => start === name)) return
+    const takers = this.admitted.filter(({ changed, spots }) => (changed ?? spots).some(({ start }) => start === name))
+    const rows = Math.min(limit * takers.length, maxRowsAhead)
+    if (rows > limit) this.expected = concat(this.expected, { keys: keysOf(rows), ranges: [] })
+    this.rangesReadAhead.add(name)
+  }
+
   private mayHold(place: Place): boolean {
     for (const holder of this.holders) if (changesSpotOf(holder, place) || changesSpotOf(place, holder)) return false
     return true
@@ -328,6 +347,17 @@ export class Turn {
     return monotonicMillis(this.engine.clock)
   }
 }
+
+const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurnWaitMillis + turnLeaseMillis)
+
+/**
+ * Returns how long a transaction whose body has outlasted a turn sleeps between its priority cell and its next attempt.
+ * Later turns learn of the cell with their grant, so it need only wait for a turn that is running. It adds half of the
+ * time by which its body was too long, for writers that take no turns. So the wasted turn and the sleep together stop
+ * the others for about one body at most.
+ */
+export const noticeAfterTurn = ({ groupCommit }: TurnEngine, bodyMillis: number): number =>
+  Math.max(slowCommits * groupCommit!.batchMillis, (bodyMillis - sliceMillis - maxBodyMillis) / 2)
 
 const changesSpotOf = ({ changed, spots }: Place, other: Place): boolean =>
   (changed ?? spots).some((spot) => other.spots.includes(spot))
