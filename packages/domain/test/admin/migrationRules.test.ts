@@ -133,9 +133,8 @@ it.effect("an old release takes no stored field for a field that its own transfo
       decode: ({ name }) => new Loud(name),
       encode: ({ name }) => ({ name: name.toLowerCase(), phone: "" })
     })
-    const [Before, After] = [Optional, Required].map((stored: Any) =>
-      stored.pipe(Schema.decodeTo(Schema.instanceOf(Loud), loud))
-    ) as [Any, Any]
+    const storedAs = (stored: Any): Any => stored.pipe(Schema.decodeTo(Schema.instanceOf(Loud), loud))
+    const [Before, After] = [storedAs(Optional), storedAs(Required)]
     const indexes = { name: { key: text, of: ({ name }: Loud) => [name], unique: true } } as const
     const old = DMap.indexed("map", { key, value: Before, indexes })
     const migrations = [Migrations.migration(Before, ({ name }) => new Loud(name))]
