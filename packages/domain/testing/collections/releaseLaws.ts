@@ -165,7 +165,8 @@ const deployLaws: ReadonlyArray<Law> = [
       for (const [i, [own, old]] of canaries.entries()) {
         const name = `law-only-reads-${i}`
         for (const [j, more] of [{}, one, two].entries()) yield* tasks(name, more).set(`${j}`, { title: "a" })
-        yield* tasks(name, own, from(old)).values()
+        const read = tasks(name, own, from(old)).values()
+        yield* own === two ? read : fails(read, "SchemaMismatch", /has had before/)
         yield* gives(Migrations.check([tasks(name, two)]), [])
         yield* tasks(name, two).update("0", (task) => ({ ...task, tag: "b" }))
       }

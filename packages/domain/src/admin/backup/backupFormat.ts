@@ -14,6 +14,7 @@
  * A checksum is the SHA-256 of the checksum before it (at first the header), and of the frame. So frames can't be lost,
  * repeated or exchanged unnoticed, and the last checksum identifies the backup.
  */
+import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Hex from "effect/encoding/Hex"
 import * as Option from "effect/Option"
@@ -94,7 +95,9 @@ const twoLengths = (first: number, second: number): Uint8Array => {
 const header = concat([toBytes(magic), Uint8Array.of(0, 0, 0, format)])
 
 const checksumOf = (before: Uint8Array, frame: Uint8Array): Effect.Effect<Uint8Array> =>
-  Effect.promise(async () => new Uint8Array(await globalThis.crypto.subtle.digest("SHA-256", concat([before, frame]))))
+  WebCrypto.use(({ subtle }) =>
+    Effect.promise(async () => new Uint8Array(await subtle.digest("SHA-256", concat([before, frame]))))
+  )
 
 const recordsBody = (records: ReadonlyArray<BackupRecord>): Uint8Array => {
   const body = new Uint8Array(records.reduce((sum, record) => sum + lengthsBytes + bytesOf(record), 1))
