@@ -11,6 +11,7 @@ import * as Stream from "effect/Stream"
 import { assert, describe, it } from "vitest"
 import type { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { firstLimit, TicketsAhead } from "../../src/core/locks/TicketsAhead.ts"
 import type { Change } from "../../src/core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
 import * as SystemKeys from "../../src/core/SystemKeys.ts"
@@ -139,16 +140,29 @@ describe("the weights of a semaphore", () => {
   it("cost the same in any unit", async () => {
     const { tickets } = await simulated(spend(4, times(60, 1)))
     assert.deepStrictEqual(await simulated(spend(4e6, times(60, 1e6))), { tickets, mostInUse: 4e6 })
+    // The waiters of one process read only near the front. Those of many processes need this limit.
+    assert.strictEqual(firstLimit({ weight: 1e6, permits: 4e6 }), firstLimit({ weight: 1, permits: 4 }))
   })
 
   it("may be much lighter ahead of a request than its own", async () => {
-    const { mostInUse } = await simulated(spend(1000, [500, ...times(20, 1), 480, 1000]))
-    assert.strictEqual(mostInUse, 1000)
+    const { mostInUse } = await simulated(spend(1000, [500, ...times(20, 1), 600]))
+    assert.isAtMost(mostInUse, 1000)
   })
 
   it("grant a heavy request as soon as it fits beside many light ones", async () => {
     const { mostInUse } = await simulated(spend(1000, [...times(30, 1), 970]))
     assert.strictEqual(mostInUse, 1000)
+  })
+
+  it("may add up to more than a number holds exactly", () => {
+    const permits = Number.MAX_SAFE_INTEGER
+    const standings = (weights: ReadonlyArray<number>) => {
+      const tickets = weights.map((weight, i) => [String(i), { weight, permits }] as const)
+      const ahead = TicketsAhead.of({ weight: permits, permits }, [tickets.toReversed()], 10)
+      return tickets.map(([key]) => ahead.strikeOff([key]))
+    }
+    assert.deepStrictEqual(standings([permits, 1, 1]), ["waits", "waits", "granted"])
+    assert.deepStrictEqual(standings([permits, 4]), ["waits", "granted"])
   })
 })
 

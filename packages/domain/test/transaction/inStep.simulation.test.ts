@@ -1,5 +1,6 @@
 /** The few callers of a busy process share their calls, and no reader pays for that. */
-import { Duration, Effect, Option, Schema, type Scope } from "effect"
+import { Duration, Effect, Fiber, Latch, Option, References, Schema, type Scope } from "effect"
+import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { DMap, Tx } from "../../src/index.ts"
 import { maxStepMillis } from "../../src/transaction/reads/ReadsInStep.ts"
@@ -86,3 +87,71 @@ it(
     })
   )
 )
+
+it(
+  "a reader in a Tx.versioned without a name does not wait either",
+  simulate(
+    Effect.fnUntraced(function* (sim) {
+      const { run, seen, timedRead } = yield* besideWriters(sim, () => 5)
+      const versionedWrite = Tx.versioned(Effect.suspend(() => numbers.set(seen.keys++, 1)))
+      for (let i = 0; i < 16; i++) {
+        yield* run(versionedWrite)
+        const [time] = yield* Effect.delay(Effect.timed(run(Tx.versioned(timedRead))), 1.1 * (i % 8))
+        expect(Duration.toMillis(time)).toBeLessThan(4.5)
+      }
+    })
+  )
+)
+
+/** Returns a writer, each call of which reads a new key and then tells `onRead`. */
+const makeWriter = () => {
+  let keys = 0
+  return Tx.fn("write")(function* (onRead: () => void = () => {}) {
+    const key = keys++
+    yield* numbers.get(key)
+    onRead()
+    yield* numbers.set(key, 1)
+  })
+}
+
+it(
+  "interrupted reads don't make a later lone read wait",
+  simulate(
+    Effect.fnUntraced(function* (sim) {
+      const [{ run }, write] = [yield* farStore()({ hasCache: true }), makeWriter()]
+      const three = run(Effect.all([write(), write(), write()], { concurrency: 3 }))
+      // A fiber that yields often can be interrupted between any two of its steps.
+      for (let steps = 3; steps < 8; steps++)
+        for (let yields = 0; yields < 20; yields++) {
+          yield* three
+          const fiber = yield* Effect.forkChild(
+            Effect.provideService(run(write()), References.MaxOpsBeforeYield, steps)
+          )
+          yield* Effect.replicateEffect(Effect.yieldNow, yields)
+          yield* Fiber.interrupt(fiber)
+        }
+      yield* Effect.andThen(three, Effect.sleep(50))
+      const startMillis = sim.elapsedMillis
+      yield* run(write())
+      expect(sim.elapsedMillis - startMillis).toBeLessThan(5)
+    })
+  )
+)
+
+it("no read waits under a TestClock, which may never end the wait", () =>
+  Effect.gen(function* () {
+    const [commits, write] = [yield* Latch.make(true), makeWriter()]
+    const { run } = yield* farStore()({
+      hasCache: true,
+      millis: () => 0,
+      wrap: (store) => ({ ...store, commit: (all) => commits.whenOpen(store.commit(all)) })
+    })
+    const two = run(Effect.all([write(), write()], { concurrency: 2 }))
+    const settle = Effect.replicateEffect(Effect.yieldNow, 50)
+    yield* Effect.all([two, two, commits.close, Effect.forkChild(two), settle])
+    let reads = 0
+    yield* Effect.andThen(Effect.forkChild(run(write(() => reads++))), settle)
+    const readsBeforeCommit = reads
+    yield* commits.open
+    expect(readsBeforeCommit).toBe(1)
+  }).pipe(Effect.scoped, Effect.provide(TestClock.layer()), Effect.runPromise))

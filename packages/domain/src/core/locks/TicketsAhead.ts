@@ -63,6 +63,12 @@ export const firstLimit = (own: Demand): number => Math.min(ticketsFor(own), max
  */
 const readAgainAt = 3 / 4
 
+const weightOf = (tickets: Iterable<readonly [Key, Demand]>): number => {
+  let sum = 0
+  for (const [, { weight }] of tickets) sum += weight
+  return sum
+}
+
 /** What a waiter knows after a commit. With `unknown`, it must read the store again. */
 export type Standing = "granted" | "waits" | "unknown"
 
@@ -75,21 +81,20 @@ export class TicketsAhead {
   /** The waiter reads again when the tickets that are left weigh so much. `undefined` if it has read all. */
   readonly lowWatermark: number | undefined
   private readonly own: Demand
-  private weight = 0
+  private weight: number
 
   private constructor(own: Demand, tickets: Iterable<readonly [Key, Demand]>, lowWatermark: number | undefined) {
     this.own = own
     this.tickets = new Map(tickets)
     this.lowWatermark = lowWatermark
-    for (const { weight } of this.tickets.values()) this.weight += weight
+    this.weight = weightOf(this.tickets)
   }
 
   /** Each of `ranges` has up to `limit` tickets, the nearest first. */
   static of(own: Demand, ranges: ReadonlyArray<ReadonlyArray<readonly [Key, Demand]>>, limit: number): TicketsAhead {
     const tickets = ranges.flat().reverse()
     const hasAll = ranges.every(({ length }) => length < limit)
-    const weight = tickets.reduce((sum, [, demand]) => sum + demand.weight, 0)
-    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(weight * readAgainAt))
+    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(weightOf(tickets) * readAgainAt))
   }
 
   /**
@@ -124,7 +129,8 @@ export class TicketsAhead {
       const ticket = this.tickets.get(key)
       if (ticket === undefined) return "unknown"
       this.tickets.delete(key)
-      this.weight -= ticket.weight
+      // A larger sum is rounded, and a subtraction would keep its error.
+      this.weight = Number.isSafeInteger(this.weight) ? this.weight - ticket.weight : weightOf(this.tickets)
     }
     if (this.lowWatermark !== undefined && this.weight <= this.lowWatermark) return "unknown"
     return this.isGranted ? "granted" : "waits"

@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { ReadReply, ReadRequest } from "../../backend/Backend.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { isTestClock } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import type { ContendedEngine } from "../contention/Contender.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
@@ -79,6 +80,10 @@ export class ReadsInStep {
 
   private mayWait({ contender, options }: RunningTransaction, { keys, ranges }: ReadRequest): boolean {
     if (contender !== undefined || options.external !== undefined) return false
+    // Readers and writers share the label that Weft gives to a transaction without a name.
+    if (options.isOwn === true) return false
+    // A `TestClock` may stand still for ever. If the open commits were withdrawn, nothing would end the wait.
+    if (isTestClock(this.engine.clock)) return false
     const { hotSpots } = this.engine.line
     return keys.some((key) => hotSpots.mayBeHot(key)) || ranges.some(({ start }) => hotSpots.mayBeHot(start))
   }
@@ -91,15 +96,19 @@ export class ReadsInStep {
   }
 
   private counted(read: Effect.Effect<ReadReply, StoreError>): Effect.Effect<ReadReply, StoreError> {
-    return Effect.suspend(() => {
+    // The fiber may be interrupted between any two steps, so it counts its read only once the finalizer is in place.
+    let isCounted = false
+    const begin = Effect.suspend(() => {
+      isCounted = true
       this.reading++
       if (!this.isCallOpen) this.fork(this.closeCall)
       this.isCallOpen = true
-      return Effect.onExitPrimitive(read, () => {
-        this.reading--
-        if (this.waiting > 0) this.fork(this.releaseIfAlone)
-        return undefined
-      })
+      return read
+    })
+    return Effect.onExitPrimitive(begin, () => {
+      if (isCounted) this.reading--
+      if (this.waiting > 0) this.fork(this.releaseIfAlone)
+      return undefined
     })
   }
 
