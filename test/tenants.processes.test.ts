@@ -23,7 +23,7 @@ const names = Array.from({ length: isFullScale ? 200 : 8 }, (_, index) => `t${in
 const secret = "known only to this test"
 
 /**
- * The guide's times, and those of the test. A sleep of less than a minute would by default not suspend its workflow.
+ * The guide's times, and those of the test.
  *
  * Two cores can't keep 200 tenants open in two processes, nor open them all every few seconds. So at full size, a tenant
  * stays open just long enough to find a dead process, and its repeating wake-up comes only at the end.
@@ -31,8 +31,7 @@ const secret = "known only to this test"
 const shortened = {
   '"1 hour"': isFullScale ? '"1 hour"' : '"4 seconds"',
   '"1 day"': '"5 seconds"',
-  '"2 minutes"': `"${isFullScale ? 14 : 2} seconds"`,
-  "duration: delay": "duration: delay, inMemoryThreshold: 1"
+  '"2 minutes"': `"${isFullScale ? 14 : 2} seconds"`
 }
 
 /** Takes the place of the guide's last block: signs up the tenants that it is given, and tells its port. */

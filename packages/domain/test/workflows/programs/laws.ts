@@ -40,8 +40,8 @@ const hasCounted = (life: Life, { at, run }: Event): boolean =>
 const offersSource = (life: Life, halt: string, error: string): boolean => {
   const id = life.all("fails").find(({ value }) => value!.endsWith(error))?.node
   const node = ownNodes(life.start.program).find((it) => it.id === id)
-  const name = node === undefined ? "child/" : is(node, "item") ? "DurableQueue/" : `${nameOf(node)}"`
-  return halt.split("--step NAME")[1]?.includes(`"${name}`) === true
+  const name = node === undefined ? "child/" : is(node, "item") ? "DurableQueue/" : `${nameOf(node)}["']`
+  return new RegExp(`--step .*${name}`).test(halt)
 }
 
 const compensations: Record<string, Law> = {
@@ -100,6 +100,12 @@ const replays: Record<string, Law> = {
       const other = first && exits.find(({ at, value }) => at > first.at && value !== first.value)
       if (other) yield `${named(visit)} gave ${first.value}, and then ${other.value}`
     }
+  },
+  *"a patched step runs in no past round, and is skipped in no other"(life) {
+    const before = (what: Event["what"], { at, value }: Event) =>
+      life.all(what).some((it) => it.value === value && it.at < at)
+    for (const mail of life.all("mails")) if (before("wakes", mail)) yield `${mail.value} is past`
+    for (const skip of life.all("skips")) if (!before("sleeps", skip)) yield `${skip.value} had not begun`
   },
   *"resume repeats what has failed"(life) {
     const interrupts = life.first("interrupting")
