@@ -116,16 +116,20 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
 }, Tx.transact)
 
-const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
-  const result = yield* executions.results.get(ref)
-  if (Option.isSome(result)) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
-  // This caller has waited, and now finds neither a result nor a journal. That happens if it was cut off from the store
-  // for longer than `keep`, and the execution has ended and expired meanwhile. It must not wait for ever.
-  if ((yield* Tx.attempt).reason === "retry" && !(yield* executions.journal.has([...ref, "start", ""])))
-    return yield* Effect.die(
-      new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`)
-    )
-  return yield* Tx.retry
+/**
+ * Lets the transaction of a caller wait, unless the execution has been deleted since the caller started or found it. The
+ * journal is read outside, so that the caller does not watch it.
+ */
+const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
+  if (yield* Tx.outside(executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
+  const text = `Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`
+  return yield* Effect.die(new Error(text))
+})
+
+const awaitResult = Effect.fnUntraced(function* (shared: Shared, workflow: Workflow.Any, ref: Ref) {
+  const result = yield* shared.executions.results.get(ref)
+  if (Option.isNone(result)) return yield* retryUnlessGone(shared, ref)
+  return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
 }, Tx.transact)
 
 /** The part of the engine that starts, watches and stops executions. */
@@ -155,7 +159,7 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
     // The caller's schedule limits how long it waits for a suspended execution.
     return yield* wait(
-      Tx.transact(Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : Tx.retry)))
+      Tx.transact(Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : retryUnlessGone(shared, ref))))
     )
   })
   return {

@@ -113,7 +113,8 @@ export const resume = (
  * this id. Joins your transaction.
  *
  * The new execution has the same id, and so its steps have the same `Activity.idempotencyKey`. Another system may answer
- * such a step with its old result.
+ * such a step with its old result. A signal that is sent after the removal goes to the new execution. A caller of
+ * `execute` that has not read the result yet dies, or gets the result of the new execution.
  *
  * - Errors: `InvalidInput` if the execution has not ended.
  * - Cost: one commit for each 500 entries of its journal. If it is interrupted between two, call it again.

@@ -45,6 +45,18 @@ law("a removal frees the key of an ended execution, and joins a transaction", fu
   assert.deepStrictEqual([yield* it.state, log], ["suspended", [log[0], log[0]]])
 })
 
+law("a caller whose execution is removed meanwhile does not wait for ever", function* () {
+  const it = yield* scenario(() => Effect.void)
+  const outcome = Effect.catchDefect(Effect.as(it.result, "ok"), (defect) => Effect.succeed(String(defect)))
+  const remove = it.call(WeftWorkflow.remove(it.workflow, it.id))
+  yield* it.work
+  for (const millis of [1, 2, 3, 4, 5]) {
+    yield* it.result
+    const [text] = yield* Effect.all([Effect.timeout(Effect.delay(outcome, millis), 5_000), remove], { concurrency: 2 })
+    assert.match(text, /^ok$|was removed/)
+  }
+})
+
 law("a refused resume has a command for the shell, and mended code goes on without a step", function* ({ does, log }) {
   let rest: Part = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))

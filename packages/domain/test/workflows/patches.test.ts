@@ -65,6 +65,18 @@ law(
   }
 )
 
+law("a name may end like that of a compensation's step", function* ({ log }) {
+  let isNew = false
+  const names = ["", "wait (for Ada)", "wait (for step 2)", "wait (for Bob)"]
+  const it = yield* scenario(() =>
+    rounds((i) => all(isNew ? added(log, `mail ${i}`, { sleep: names[i] }) : Effect.void, sleep(names[i]!, 10_000)))
+  )
+  yield* Effect.all([it.work, it.start, Effect.sleep(15_000)])
+  isNew = true
+  yield* it.result
+  assert.deepStrictEqual(log, ["mail 3"])
+})
+
 law("each replay gets the first answer, and a wait of the same run does not count", function* ({ note, log }) {
   const answer = Effect.flatMap(patched("new", { before: { sleep: "nap" } }), (runs) => note(`${runs}`))
   const it = yield* scenario(() => beside(sleep("nap", 5_000), all(step("first", Effect.void), answer)))

@@ -15,7 +15,8 @@ export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
 /**
  * What `add` does if a job with its id waits, is delayed or is blocked.
  *
- * - `keep`: nothing. The new value is dropped.
+ * - `keep`: the new value and options are dropped. Only a longer `keepResult` counts, so that this caller, too, can
+ *   wait for the result.
  * - `replace`: that job gets the new value and options, and its count of attempts begins anew. An option that you leave
  *   out gets its default. The job keeps its parents and children. With `at`, it starts at that time, and joins its group
  *   then. Otherwise it keeps its time, even with a `delay`, and its place in its group, unless it lowers `concurrency`.

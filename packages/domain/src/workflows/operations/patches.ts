@@ -21,12 +21,15 @@ const kinds = ["step", "sleep", "signal", "race", "child"] as const
 /** Returns the kind and the name by which `Next` names the wait with this label, such as `sleep month 3`. */
 const nameOf = (label: string): string => {
   const [kind] = partsOf(label)
-  const name = (kind === "step" ? choiceOf(label) : partsOf(label)[1]).replace(/ \(for .*\)$/, "")
+  const name = kind === "step" ? choiceOf(label) : partsOf(label)[1]
   if (name.startsWith(prefixes.clock)) return `sleep ${name.slice(prefixes.clock.length)}`
   if (name.startsWith(prefixes.race)) return `race ${name.slice(prefixes.race.length)}`
   if (name.startsWith(prefixes.child)) return `child ${name.slice(name.lastIndexOf("/") + 1)}`
   return `${kind} ${name}`
 }
+
+/** In a compensation, Weft adds to a name which work is undone. A user's own name may end in the same way. */
+const withPlainName = (name: string) => [name, name.replace(/ \(for (step|signal|owned|detached|finalizers) .*\)$/, "")]
 
 /** Returns the labels of the waits that an entry shows to have begun. A signal's own entry only shows its arrival. */
 const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
@@ -52,7 +55,7 @@ const ofRuns = sharedByCopies("patches", () => new WeakMap<WorkflowRun, Patches>
 export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: string, before: Next) {
   const { journal, nowMillis: at } = run
   if (!ofRuns.has(run))
-    ofRuns.set(run, { begun: new Set(journal.loaded.flatMap(begunBy).map(nameOf)), asked: new Map() })
+    ofRuns.set(run, { begun: new Set(journal.loaded.flatMap(begunBy).map(nameOf).flatMap(withPlainName)), asked: new Map() })
   const { asked, begun } = ofRuns.get(run)!
   const refuse = (text: string) =>
     Effect.die(new Error(run.refuse(`patched(${JSON.stringify(name)}) ${text}. Deploy, and resume`)))

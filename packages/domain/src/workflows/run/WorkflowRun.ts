@@ -284,7 +284,7 @@ export class WorkflowRun implements RunState {
     if (step !== undefined && compensations.length > 0)
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && kind === "signal" && isTimer(name))
-      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep there, or sleep after the step. Deploy, and resume`
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep or Effect.retry there, or wait outside the step. Deploy, and resume`
     if (step?.holds !== undefined && !isTimer(name))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
     if (signals.has(label, attempt) && this.history.eventOf(id) === undefined)

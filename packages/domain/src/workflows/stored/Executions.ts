@@ -212,7 +212,7 @@ export class Executions {
       // The cast is right, because each result is an outcome.
       if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
       if (earlier && !(yield* this.journal.has([...ref, "start", ""]))) {
-        const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
+        const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired or was removed, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
       if (result !== undefined && earlier) yield* this.reopen(ref, payload, result, earlier)
