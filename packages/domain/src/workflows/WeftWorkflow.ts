@@ -159,7 +159,9 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
     // The caller's schedule limits how long it waits for a suspended execution.
     return yield* wait(
-      Tx.transact(Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : retryUnlessGone(shared, ref))))
+      Tx.transact(
+        Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : retryUnlessGone(shared, ref)))
+      )
     )
   })
   return {

@@ -106,7 +106,10 @@ export const optionLaws: ReadonlyArray<Law> = [
       yield* expectRefusal(jobs.add(0, shared), "InvalidInput", /no option `overlap`/)
       yield* expectRefusal(jobs.addMany([{ ...shared, value: 0 }]), "InvalidInput", /no option `overlap`/)
       yield* expectRefusal(jobs.repeat("r", 1_000, 0, shared), "InvalidInput", /no option `keepResult`/)
-      const [group, rateLimit] = [{ key: "g", limit: 3 }, { max: 1, per: 1, burst: 2 }]
+      const [group, rateLimit] = [
+        { key: "g", limit: 3 },
+        { max: 1, per: 1, burst: 2 }
+      ]
       yield* expectRefusal(jobs.add(0, { group }), "InvalidInput", /A group has no option `limit`/)
       yield* expectRefusal(jobs.repeat("r", 1_000, 0, { group: { key: "g", rateLimit } }), "InvalidInput", /`burst`/)
       yield* expectRefusal(jobs.change("a", shared), "InvalidInput", /no option `keepResult`/)

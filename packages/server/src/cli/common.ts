@@ -81,6 +81,9 @@ export const inEnvironment = (store: string): string => {
   return reachable.size === 0 ? ownServer : `weft://${[...reachable].join(",")}`
 }
 
+/** The store of a command without `--store`. */
+export const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_STORE"), inEnvironment), ownServer)
+
 /** The options of every command that uses a store. */
 export const target = {
   store: Flag.String("store").pipe(

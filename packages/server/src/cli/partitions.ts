@@ -1,14 +1,13 @@
 /** The option `--module`, by which a command finds all partitions of an application. */
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
-import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Predicate from "effect/Predicate"
 import * as Flag from "effect/cli/Flag"
 import { LogsSettings, MayCreate } from "@weft/backends/internal"
 import type { WholeSet } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { inEnvironment, ownServer, refuse, type Target } from "./common.ts"
+import { defaultStore, refuse, type Target } from "./common.ts"
 import { optional } from "./flags.ts"
 
 /** The command line can't know the errors of a module's backends. Those of Weft's own are `StoreError`. */
@@ -18,8 +17,6 @@ export const module = optional(
   Flag.String("module"),
   "A module that exports a class of Partitions.Service. The command then works on all its partitions, instead of --store"
 )
-
-const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_STORE"), inEnvironment), ownServer)
 
 const load = Effect.fnUntraced(function* (file: string) {
   const exports: Readonly<Record<string, unknown>> = yield* Effect.catch(

@@ -183,12 +183,14 @@ it("a resume takes only the name of a step that has failed", () =>
 it("a resume that would do nothing prints a command that works, and a removal frees the key", () =>
   run(
     Effect.gen(function* () {
-      const { backend, json, text } = yield* onFile
+      const { backend, file, json, text } = yield* onFile
       const { bank, call } = yield* openShop(backend, { "declined-alert": "failed" })
       bank.isMended = true
       expect(yield* json("workflow resume Order --failed")).toEqual([1, 0])
       expect(yield* json("workflow remove Order declined-alert")).toEqual([1])
       const { errors } = yield* text("workflow resume Order declined-alert")
+      const named = yield* weftAt({}).text(`workflow resume Order declined-alert --store file:${file}`)
+      expect([errors, named.errors].map((it) => it.includes("Add the same --store"))).toEqual([false, true])
       expect(yield* text(/^ +weft (.*)$/m.exec(errors)![1]!)).toMatchObject({ exitCode: 0 })
       yield* call(reaches("declined-alert", "ended"))
       expect(yield* json("workflow remove Order declined-alert")).toEqual([0, expect.any(String)])

@@ -55,7 +55,10 @@ const ofRuns = sharedByCopies("patches", () => new WeakMap<WorkflowRun, Patches>
 export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: string, before: Next) {
   const { journal, nowMillis: at } = run
   if (!ofRuns.has(run))
-    ofRuns.set(run, { begun: new Set(journal.loaded.flatMap(begunBy).map(nameOf).flatMap(withPlainName)), asked: new Map() })
+    ofRuns.set(run, {
+      begun: new Set(journal.loaded.flatMap(begunBy).map(nameOf).flatMap(withPlainName)),
+      asked: new Map()
+    })
   const { asked, begun } = ofRuns.get(run)!
   const refuse = (text: string) =>
     Effect.die(new Error(run.refuse(`patched(${JSON.stringify(name)}) ${text}. Deploy, and resume`)))

@@ -17,7 +17,7 @@ import {
   ExecutionState
 } from "../../protocol/operators/AdminAnswers.ts"
 import { readable } from "../collections.ts"
-import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { defaultStore, inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, printValue, type Row, table, textOf } from "../output.ts"
 
@@ -151,7 +151,7 @@ const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
   executions: ReadonlyArray<string>,
   action: ExecutionAction,
-  json: boolean,
+  { json, store }: { readonly json: boolean; readonly store: string },
   steps?: ReadonlyArray<string>
 ) {
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
@@ -164,6 +164,9 @@ const change = Effect.fnUntraced(function* (
     else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
   }
   const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has ended already"}.`
+  // The commands in a refusal name no store, and another store may have the same id. An address may have a password.
+  if (refusals.some((text) => text.includes("weft workflow")) && store !== (yield* Effect.orDie(defaultStore)))
+    refusals.push("Add the same --store as you gave here.")
   if (refusals.length > 0) return yield* refuse([...refusals, ...(left.length > 0 ? [message] : [])].join("\n"))
   if (left.length > 0) return yield* new NothingThere({ message })
 })
@@ -176,9 +179,9 @@ const interrupt = Command.make(
     executions: Argument.atLeast(execution, 1),
     force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
   },
-  Effect.fnUntraced(function* ({ executions, force, json, name }) {
+  Effect.fnUntraced(function* ({ executions, force, json, name, store }) {
     yield* onlyInNamedPlace
-    yield* change(yield* open(name), executions, force ? "abort" : "interrupt", json)
+    yield* change(yield* open(name), executions, force ? "abort" : "interrupt", { json, store })
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
 
@@ -200,18 +203,19 @@ const resume = Command.make(
       Flag.atLeast(0)
     )
   },
-  Effect.fnUntraced(function* ({ error, executions, failed, json, name, steps }) {
+  Effect.fnUntraced(function* ({ error, executions, failed, json, name, steps, store }) {
     if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
       return yield* refuse("Give either executions, or --failed with or without --error. Nothing was resumed.")
     if (steps.length > 0 && executions.length !== 1)
       return yield* refuse("--step needs one execution. Nothing was resumed.")
     const workflow = yield* open(name)
-    if (!failed) return yield* change(workflow, executions, "resume", json, steps.length > 0 ? steps : undefined)
+    if (!failed)
+      return yield* change(workflow, executions, "resume", { json, store }, steps.length > 0 ? steps : undefined)
     const { left, resumed } = yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error))
     yield* printValue(json, resumed)
     if (left.length === 0) return
     yield* Console.error(`Not resumed, because each needs --step: ${left.length}. The first one follows.`)
-    yield* change(workflow, left.slice(0, 1), "resume", json)
+    yield* change(workflow, left.slice(0, 1), "resume", { json, store })
   }, inStore)
 ).pipe(
   Command.withDescription("Runs failed or stalled executions again, from the step that has failed. Prints their ids")
@@ -220,9 +224,9 @@ const resume = Command.make(
 const remove = Command.make(
   "remove",
   { ...target, name, executions: Argument.atLeast(execution, 1) },
-  Effect.fnUntraced(function* ({ executions, json, name }) {
+  Effect.fnUntraced(function* ({ executions, json, name, store }) {
     yield* onlyInNamedPlace
-    yield* change(yield* open(name), executions, "remove", json)
+    yield* change(yield* open(name), executions, "remove", { json, store })
   }, inStore)
 ).pipe(
   Command.withDescription(
