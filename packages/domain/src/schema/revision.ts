@@ -77,9 +77,10 @@ export const wasDropped = (name: string): StoreError =>
     { collection: name, code: "Dropped" }
   )
 
-export const wasMigrated = (name: string): StoreError =>
+export const wasMigrated = (name: string, nextVersion: number): StoreError =>
   mismatchOf(
     name,
     `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it, or build one of its indexes. ` +
-      `Nothing was written. Deploy the release that has run migrate. To go back, give this release a migrationBack, run migrate with it and the option { ahead: true }, and start this process again. ${withoutValues(name)}`
+      `Nothing was written. Deploy the release that has run migrate. To go back, give this release a migrationBack, run migrate with it and the option { ahead: true }, and start this process again. ` +
+      `If this is a new release that returns to an earlier Schema, add \`.annotate({ storedVersion: ${nextVersion} })\` to that Schema, and a migration unless the stored values fit and mean the same. ${withoutValues(name)}`
   )

@@ -63,6 +63,30 @@ for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
   )
 }
 
+it.effect("a return that needs no migration is refused with an advice that works", () =>
+  Effect.gen(function* () {
+    const [Optional, Required] = [Schema.Struct({ a: Schema.optionalKey(text) }), Schema.Struct({ a: text })]
+    yield* mapOf(Optional).set(0, {})
+    const required = Migrations.migration(Optional, ({ a }) => ({ a: a ?? "" }))
+    yield* Migrations.migrate(mapOf(Required, required))
+    assert.include(yield* errorsOf(mapOf(Optional)), ".annotate({ storedVersion: 2 })")
+    const again = mapOf(Optional.annotate({ storedVersion: 2 }))
+    yield* gives(errorsOf(again), "")
+    yield* again.set(1, {})
+    yield* gives(again.values(), [{ a: "" }, {}])
+  }).pipe(inMemory)
+)
+
+it.effect("a migration from the current Schema has one finding, which says how to correct values", () =>
+  Effect.gen(function* () {
+    yield* mapOf(text).set(0, "A")
+    const lowercase = Migrations.migration(text, (each) => each.toLowerCase())
+    const findings = yield* Migrations.check([mapOf(text, lowercase)])
+    assert.lengthOf(findings, 1)
+    assert.include(findings[0]!.message, "update each entry")
+  }).pipe(inMemory)
+)
+
 it.effect("a record is made new by one of its fields, and its unset fields count as kept", () =>
   Effect.gen(function* () {
     const first = { fields: { a: key, size: key }, initial: { a: 0, size: 7 } }
