@@ -81,7 +81,7 @@ export const changeExecution = (
 }
 
 /** Begins a failure with its innermost cause. What the engine says about it follows on a second line. */
-const causeFirst = (failure: string | undefined) => {
+export const causeFirst = (failure: string | undefined) => {
   const [cause, ...outer] = failure?.split(", caused by ").reverse() ?? []
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }

@@ -69,6 +69,9 @@ it("the command line lists executions by state, and shows their steps and why th
         },
         { state: "suspended", waitsFor: [{ kind: "data", name: "reserve" }] }
       ])
+      // The table cuts a long failure, so the cause comes first.
+      expect((yield* text("workflow list Order")).printed).toContain('was declined. The step "charge" has failed')
+      expect((yield* text("workflow list Shipment")).errors).toContain("add --state ended")
       expect(yield* json("workflow list Order --state suspended --state ended --limit 1")).toHaveLength(2)
       expect(yield* json("problems")).toMatchObject([
         3,

@@ -404,6 +404,18 @@ it("without --reveal, no secret reaches the output or a file", async () => {
   expect((await query("SELECT cards->>'$[0].number' FROM accounts")).errors).toContain("cards has Redacted parts")
 })
 
+it("the list of columns and an error name a nested secret, and claim no digits of a decimal", async () => {
+  const value = Schema.Struct({
+    card: Schema.Struct({ bank: key, pin: Schema.Redacted(key) }),
+    total: Schema.BigDecimal
+  })
+  const invoice = { card: { bank: "B", pin: Redacted.make("1234") }, total: decimal("2.50") }
+  const { refusal, rows } = await storeWith(DMap.make("invoices", { key, value }).set("a", invoice))
+  const card = "STRUCT(bank VARCHAR, pin (Redacted: needs --reveal))"
+  expect((await rows()).map(({ type }) => type)).toEqual(["VARCHAR", card, "DECIMAL"])
+  expect(await refusal("SELECT card.pin FROM invoices")).toContain(`card ${card}, total DECIMAL.`)
+})
+
 it("has the entries of an older Schema, and says so until they are migrated", async () => {
   const Euros = Schema.Struct({ euros: Schema.Number })
   const prices = DMap.make("prices", {

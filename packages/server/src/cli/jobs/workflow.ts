@@ -8,7 +8,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { cut, dateOf } from "../../admin/columns.ts"
-import { byIdOrKey, changeExecution, executionDetail, executionsIn } from "../../admin/workflows.ts"
+import { byIdOrKey, causeFirst, changeExecution, executionDetail, executionsIn } from "../../admin/workflows.ts"
 import {
   type Execution,
   type ExecutionAction,
@@ -51,7 +51,7 @@ const rowOf = (row: Execution): Row => ({
   ended: date(row.endedMillis),
   payload: short(row.payload),
   waitsFor: waitsOf(row),
-  failure: short(row.failure)
+  failure: short(causeFirst(row.failure)?.replace("\n", ". "))
 })
 
 /** The states that `list` prints by default. Those that need attention come first. */
@@ -87,6 +87,8 @@ const list = Command.make(
     for (const state of states.length > 0 ? new Set(states) : unended) {
       if (rows.length < limit) rows.push(...(yield* executionsIn(workflow, state, undefined, limit - rows.length)).rows)
     }
+    if (rows.length === 0 && states.length === 0)
+      yield* Console.error("No execution is under way. To see those that have ended, add --state ended.")
     yield* printPage(json, json ? rows : rows.map(rowOf), limit)
   }, inStore)
 ).pipe(

@@ -123,3 +123,12 @@ export const sqlOf = (type: SqlType, nameOf = written, bytes = "BLOB"): string =
   if (type.whole + type.scale > maxDigits) return "DOUBLE"
   return type.is === "bigint" && type.whole <= 18 ? "BIGINT" : `DECIMAL(${maxDigits}, ${type.scale})`
 }
+
+/** Returns a type for people. It names what the copy leaves out, and claims no digits before they are counted. */
+export const describeType = (type: SqlType): string => {
+  if (type.is === "hidden") return "(Redacted: needs --reveal)"
+  if ("fields" in type)
+    return `STRUCT(${type.fields.map((field) => `${written(field.name)} ${describeType(field.type)}`).join(", ")})`
+  if ("of" in type) return type.is === "list" ? `${describeType(type.of)}[]` : `MAP(VARCHAR, ${describeType(type.of)})`
+  return type.is === "decimal" && type.whole + type.scale === 0 ? "DECIMAL" : sqlOf(type)
+}

@@ -3,7 +3,7 @@ import * as Predicate from "effect/Predicate"
 import type { Catalog } from "./catalog.ts"
 import { type Database, messageOf, seal } from "./duckdb.ts"
 import { folded, written } from "./names.ts"
-import { isShown, sqlOf } from "./SqlType.ts"
+import { describeType, isShown } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
 
@@ -101,7 +101,7 @@ const explain = ({ others, tables }: Catalog, used: ReadonlyArray<Table>, error:
     const names = tables.slice(0, maxNamed).map(({ name }) => written(name))
     return `${what} The tables are ${names.join(", ")}${tables.length > maxNamed ? ", and others that `weft query` lists" : ""}.`
   }
-  const listed = ({ name, type }: Column) => `${written(name)} ${sqlOf(type) || "(Redacted: needs --reveal)"}`
+  const listed = ({ name, type }: Column) => `${written(name)} ${describeType(type)}`
   const lines = used.map(({ columns, name }) => `${written(name)} has the columns ${columns.map(listed).join(", ")}.`)
   return [error, ...lines].join("\n")
 }

@@ -24,7 +24,7 @@ import { asCsv, asJson, asTable, type Format } from "./formats.ts"
 import { notesOn } from "./notes.ts"
 import { plan, type Use } from "./plan.ts"
 import { print, printResult } from "./print.ts"
-import { isShown, sqlOf } from "./SqlType.ts"
+import { describeType, isShown } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 
 /** The size of the store's read cache. The copy reads each entry once, so a larger one would only take memory. */
@@ -45,7 +45,12 @@ const printTables = (format: Format, tables: ReadonlyArray<Table>) => {
   if (tables.length === 0) return Console.error(`The store has no map or set that you may read. ${checkAddress}`)
   const headings = ["table", "column", "type", "note"].map((name) => ({ name, isJson: false }))
   const rows = tables.flatMap((table) =>
-    table.columns.map((column) => [table.name, column.name, sqlOf(column.type), remarkOn(table, column)])
+    table.columns.map((column) => [
+      table.name,
+      column.name,
+      isShown(column) ? describeType(column.type) : "",
+      remarkOn(table, column)
+    ])
   )
   return print(format, headings, Stream.succeed(rows))
 }
