@@ -7,6 +7,7 @@ import { HttpApiClient } from "effect/http-api"
 import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
+import { Sim } from "@weft/domain/testing/Sim"
 import { Api } from "../examples/conduit/api.ts"
 import * as Data from "../examples/conduit/data.ts"
 import { feed, listArticles } from "../examples/conduit/lists.ts"
@@ -131,7 +132,8 @@ it("the feed and page 50 of each list decode only the articles that they show", 
       expect([articles.length, articles[0]!.title, articlesCount]).toEqual([20, newest, 1_100])
       expect(decoded).toBe(20)
     }
-  }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+    // On the real clock, the store's background work could make a list run twice.
+  }).pipe(Effect.provide(Store.layerMemory), (test) => new Sim().run(test)))
 
 it("the guide quotes the example", () => {
   const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8")
