@@ -137,7 +137,7 @@ it("all dates of JavaScript sort by time, and one that can't be parsed is NULL, 
 it("a field with several types has a column for each, and none for all", async () => {
   const Size = Schema.Union([Schema.Number, key])
   const sizes = DMap.make("sizes", { key, value: Schema.Struct({ size: Size, any: Schema.Json }) })
-  const { keys, query, refusal, rows } = await storeWith(
+  const { keys, refusal, rows } = await storeWith(
     sizes.setMany([10, 9, "8"].map((size, i) => ["abc"[i]!, { size, any: size }])),
     DMap.make("changed", { key, value: Schema.Struct({ n: key }) }).set("old", { n: "9" }),
     DMap.make("changed", {
@@ -152,8 +152,33 @@ it("a field with several types has a column for each, and none for all", async (
     { n_number: 10, n_text: null },
     { n_number: null, n_text: "9" }
   ])
-  expect((await query('SELECT key FROM sizes ORDER BY "any"')).errors).toContain("(x->>'$')::numeric")
-  expect(await keys(`SELECT key FROM sizes ORDER BY ("any"->>'$')::numeric`)).toEqual(["c", "b", "a"])
+})
+
+it("JSON never sorts as text", async () => {
+  const docs = DMap.make("docs", { key, value: Schema.Struct({ n: Schema.Json, meta: Schema.Unknown }) })
+  const { keys, refusal } = await storeWith(docs.setMany([10, 9].map((n, i) => ["ab"[i]!, { n, meta: { n } }])))
+  for (const sql of [
+    "SELECT key FROM docs ORDER BY n",
+    "SELECT key FROM docs ORDER BY [meta->'n']",
+    "SELECT key FROM docs WHERE n > '9'",
+    "SELECT key FROM docs WHERE n BETWEEN '9' AND '10'",
+    "SELECT key FROM docs WHERE n > ANY (SELECT n FROM docs)",
+    "SELECT 1 FROM docs a JOIN docs b ON a.n < b.n",
+    "SELECT max(n), 'nan'::double, '-inf'::double FROM docs",
+    "SELECT arg_max(key, n) FROM docs",
+    "SELECT rank() OVER (ORDER BY n) FROM docs",
+    "SELECT max(n) OVER () FROM docs",
+    "SELECT list_sort(list(n)) FROM docs"
+  ]) {
+    expect.soft(await refusal(sql).catch(String), sql).toContain("(x->>'$')::double")
+  }
+  for (const sql of [
+    "SELECT key FROM docs ORDER BY (n->>'$')::double DESC LIMIT 1",
+    "SELECT DISTINCT key, meta FROM docs WHERE (meta->>'n')::double > 9 AND n > 9 AND n = '10'",
+    "SELECT min(key) AS key, arg_min(meta, key) FROM docs"
+  ]) {
+    expect(await keys(sql), sql).toEqual(["a"])
+  }
 })
 
 it("nested values keep their types and contents, decoded or through JSON", async () => {
@@ -188,6 +213,9 @@ it("a query gets the columns that it uses without their names", async () => {
     "SELECT #2 AS a FROM users",
     "SELECT b AS a FROM users u(k, b)",
     "SELECT (to_json(u)->>('a' || 'ge'))::int AS a FROM users u",
+    "SELECT (u.to_json()->>('a' || 'ge'))::int AS a FROM users u",
+    "SELECT (SELECT max(n) FROM query('SELECT age AS n FROM users')) AS a FROM users",
+    "SELECT 12 * count(*) AS a FROM users, information_schema.columns WHERE table_schema = 'main'",
     "SELECT max(COLUMNS('^ag')) AS a FROM users",
     "SELECT 36 * count(*) AS a FROM users"
   ]) {
@@ -370,6 +398,9 @@ it("without --reveal, no secret reaches the output or a file", async () => {
     }),
     accounts.set(["a", secret(3)], { name: "A", pin: secret(4), cards: [{ bank: "B", number: secret(5) }] }),
     DMap.make("whole", { key, value: Schema.Redacted(Before) }).set("a", Redacted.make({ pin: "secret6" })),
+    DMap.make("texts", { key, value: Schema.fromJsonString(Schema.Struct({ pin: Secret })) }).set("a", {
+      pin: secret(6)
+    }),
     DMap.make("pins", { key, value: Before }).set("a", { pin: "1234" }),
     DSet.make("tokens", { value: Secret }).add(secret(7))
   )
@@ -398,10 +429,12 @@ it("without --reveal, no secret reaches the output or a file", async () => {
   ]) {
     expect(await refusal(sql)).toContain("tokens.key is Redacted")
   }
+  expect(await refusal("SELECT key FROM texts WHERE value IS NULL")).toContain("texts.value is Redacted")
   expect(await rows("SELECT key FROM pins WHERE EXISTS (SELECT 1 FROM tokens)")).toEqual([{ key: "a" }])
   expect(await rows("SELECT pins.pin FROM pins, accounts WHERE name = 'A'")).toEqual([{ pin: "1234" }])
   expect(await rows("SELECT name FROM accounts WHERE pin = 'secret4'", "--reveal")).toEqual([{ name: "A" }])
   expect((await query("SELECT cards->>'$[0].number' FROM accounts")).errors).toContain("cards has Redacted parts")
+  expect((await query("SELECT * FROM accounts")).errors).toContain("cards has Redacted parts")
 })
 
 it("has the entries of an older Schema, and says so until they are migrated", async () => {

@@ -16,9 +16,8 @@ import type { Column, Table } from "./Table.ts"
  * - `long`: a number in a column that needs more digits than `DECIMAL` has.
  * - `unfit`: a value that lacks the type of its column, such as a date in the application's own format.
  * - `hidden`: a `Redacted` value within a column.
- * - `bare`: a number or a string in place of an object or an array of JSON.
  */
-export type Oddity = "long" | "unfit" | "hidden" | "bare"
+export type Oddity = "long" | "unfit" | "hidden"
 
 const increment = <K>(counts: Map<K, number>, key: K): void => void counts.set(key, (counts.get(key) ?? 0) + 1)
 
@@ -100,10 +99,8 @@ export class TableCopy {
 
   /** Returns NULL for a value that a type does not take. */
   private fitting(type: SqlType, value: Plain): Plain {
-    if (value === null) return null
+    if (value === null || type.is === "any") return value
     const kind = kindOf(value)
-    if (type.is === "any" && kind !== "struct" && kind !== "list" && value !== hidden) this.report("bare")
-    if (type.is === "any") return value
     if (value === hidden || type.is === "hidden") return this.report("hidden")
     if ("fields" in type && type.fields[0]!.source === undefined) return value
     const isWhole = kind === "bigint" || Number.isSafeInteger(value)

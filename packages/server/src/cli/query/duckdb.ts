@@ -19,8 +19,11 @@ const importDriver = async () => {
     const driver = await import("@duckdb/node-api")
     return /^v[01]\./.test(driver.version()) ? `needs DuckDB 2 or later, and ${driver.version()} is older` : driver
   } catch (error) {
-    const isMissing = Predicate.hasProperty(error, "code") && String(error.code).endsWith("MODULE_NOT_FOUND")
-    return isMissing ? "needs a package that is not installed" : `could not load DuckDB (${messageOf(error)})`
+    // The package may be there, and lack its binary for this machine.
+    const why = messageOf(error).split("\n")[0]!
+    return why.includes("'@duckdb/node-api'")
+      ? "needs a package that is not installed"
+      : `could not load DuckDB (${why})`
   }
 }
 

@@ -6,6 +6,7 @@
  * number to a date, it is a date here, too.
  */
 import * as Record from "effect/Record"
+import { hasSecretAt } from "@weft/domain/core/values/Secrets"
 import { isInt, isRedacted, type Shape, type ShapeOf } from "@weft/domain/core/values/Shape"
 import { kindOf, type Layouts, numberLayout } from "@weft/domain/core/values/ShapeLayout"
 
@@ -127,10 +128,14 @@ const encodedOf = (shape: Shape): Shape | undefined => {
   return shape.t === "coded" ? shape.encoded : undefined
 }
 
+/** A transformation may put a secret anywhere, for example into a string of JSON. `redactor` then hides all of it. */
+const isAllSecret = (shape: Shape): boolean =>
+  isRedacted(shape) || (shape.t === "coded" && hasSecretAt(shape.type, []) && !hasSecretAt(shape.encoded, []))
+
 /** Returns the members of a shape. */
 export const membersOf = (context: Context, given: Shape): ReadonlyArray<Member> =>
   context.layouts.members(given).flatMap((shape) => {
-    const isSecret = context.isSecret || (!context.reveal && isRedacted(shape))
+    const isSecret = context.isSecret || (!context.reveal && isAllSecret(shape))
     const coded = shape.t === "coded" ? lookOfCoded(context.layouts, shape) : undefined
     const encoded = coded === undefined ? encodedOf(shape) : undefined
     const look = coded ?? lookOf(shape)

@@ -27,19 +27,15 @@ const wordings: Readonly<Record<Oddity, (count: number) => string>> = {
   long: () => `numbers that need more than ${maxDigits} digits. They are doubles here, which keep about 15.`,
   unfit: (count) => `${counted(count, "value")} in a form that only your application can read. Such a value is NULL.`,
   hidden: () =>
-    "Redacted parts, which are left out or masked. A condition on them finds nothing, unless you add --reveal.",
-  bare: () => "JSON of several types, which sorts and compares as text. Cast it first, as in (x->>'$')::numeric."
+    "Redacted parts, which are left out or masked. A condition on them finds nothing, unless you add --reveal."
 }
 
-/** Masks and JSON need a note only if the query names their column. */
-export const notesOn = (copy: TableCopy, { named, needed, table }: Use): ReadonlyArray<string> => [
+export const notesOn = (copy: TableCopy, { needed, table }: Use): ReadonlyArray<string> => [
   ...olderSchemas(copy),
   ...needed
     .filter((column) => !isShown(column) && needed === table.columns)
     .map(({ name }) => `${table.name}.${name} is Redacted, and is left out. To see it, add --reveal.`),
   ...[...copy.oddities].flatMap(([column, counts]) =>
-    [...counts]
-      .filter(([oddity]) => oddity === "long" || oddity === "unfit" || named.includes(column))
-      .map(([oddity, count]) => `${table.name}.${column.name} has ${wordings[oddity](count)}`)
+    [...counts].map(([oddity, count]) => `${table.name}.${column.name} has ${wordings[oddity](count)}`)
   )
 ]

@@ -9,13 +9,11 @@ import { TableCopy } from "./TableCopy.ts"
 
 export interface Use {
   readonly table: Table
-  /** The columns whose names are in the query. */
-  readonly named: ReadonlyArray<Column>
-  /** The columns that the query can see. The copy has no others, so one that is missed here is an error. */
+  /** The columns that the query can see. The copy has no others. */
   readonly needed: ReadonlyArray<Column>
 }
 
-/** A node of the tree that `json_serialize_sql` returns. */
+/** A node of a tree that `json_serialize_sql` or `json_serialize_plan` returns. */
 type Node = Readonly<Record<string, any>>
 
 const partsOf = (tree: unknown): ReadonlyArray<unknown> =>
@@ -25,16 +23,39 @@ const nodesOf = (tree: unknown): ReadonlyArray<Node> => partsOf(tree).filter(Pre
 
 const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? folded(name) : []))
 
-/** Whether the query may use columns that it does not name, as in `*`, `#1`, `t(a, b)` or `to_json(t)`. */
+/**
+ * Whether the query may use columns that it does not name, as in `*`, `#1`, `t(a, b)`, `to_json(t)` or `t.to_json()`. A
+ * table function such as `query`, and a table of another schema such as `information_schema`, may see them, too.
+ */
 const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
   const rows = nodes.flatMap((node) => (node["table_name"] ? [node["table_name"], node["alias"]].map(folded) : []))
+  const isRow = (name: string | undefined) => name !== undefined && rows.includes(folded(name))
   return nodes.some(
     (node) =>
       ["STAR", "POSITIONAL_REFERENCE", "PIVOT", "SHOW_REF"].includes(node["type"]) ||
       node["ref_type"] === "NATURAL" ||
-      (node["table_name"] && node["column_name_alias"]?.length > 0) ||
-      (node["column_names"] && rows.includes(folded(node["column_names"].at(-1))))
+      (node["type"] === "TABLE_FUNCTION" && folded(node["function"]?.function_name ?? "") !== "unnest") ||
+      (node["table_name"] && (node["column_name_alias"]?.length > 0 || node["qualified_name"].path.length > 1)) ||
+      isRow(node["column_names"]?.at(-1) ?? node["qualified_name"]?.path.at(-2))
   )
+}
+
+/** Returns the expressions whose order a node of a plan depends on. */
+const orderedBy = (node: Node): ReadonlyArray<Node | undefined> => {
+  const [name, children] = [node["qname"]?.path.at(-1) ?? "", node["children"] ?? []]
+  if (node["null_order"]) return [node["expression"]]
+  if (/LESSTHAN|GREATERTHAN|BETWEEN/.test(node["comparison"] ?? node["comparison_type"] ?? node["type"]))
+    return [node["left"], node["right"], node["input"], ...children]
+  if (/^(arg_?(min|max)|(min|max)_by)/.test(name)) return [children[1]]
+  return /^(min|max|least|greatest|median)$|quantile|sort$|grade_up$/.test(name) ? children : []
+}
+
+/** Whether a query sorts `JSON` at any depth. DuckDB would sort its text, and put 10 before 9. */
+const sortsJson = async ({ connection }: Database, sql: string): Promise<boolean> => {
+  const text = String((await connection.runAndReadAll("SELECT json_serialize_plan($1::VARCHAR)", [sql])).value(0, 0))
+  // DuckDB writes constants that JSON lacks.
+  const ordered = nodesOf(JSON.parse(text.replace(/:-?(NaN|Infinity)/g, ":0"))).flatMap(orderedBy)
+  return ordered.some((each) => nodesOf(each?.["return_type"]).some(({ alias }) => alias === "JSON"))
 }
 
 /**
@@ -80,12 +101,12 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
     await empty.begin().then(() => empty.finish())
   const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
   if (typeof parameters === "string") return explain(catalog, tables, parameters)
-  await connection.run("ROLLBACK")
   if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
-  return tables.map((table) => {
-    const named = table.columns.filter(({ name }) => words.has(folded(name)))
-    return { table, named, needed: seesAll(nodes) ? table.columns : named }
-  })
+  if (await sortsJson(database, sql))
+    return "The query sorts or compares JSON, which DuckDB would do as text, with 10 before 9. Give it a type first: (x->>'$')::double for a number, x->>'$' for text, or (x->>'size')::double for a field."
+  await connection.run("ROLLBACK")
+  const isNamed = ({ name }: Column) => words.has(folded(name))
+  return tables.map((table) => ({ table, needed: seesAll(nodes) ? table.columns : table.columns.filter(isNamed) }))
 }
 
 /** The most tables that an error names. */

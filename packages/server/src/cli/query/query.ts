@@ -64,7 +64,7 @@ const usesOf = Effect.fnUntraced(function* (database: Database, catalog: Catalog
 /** Without a query, `--to` copies all tables. */
 const allTables = Effect.fnUntraced(function* ({ others, tables, unreadable }: Catalog) {
   for (const name of unreadable) yield* Console.error(`${name} has no table. It ${others.get(name)}.`)
-  return tables.map((table): Use => ({ table, named: [], needed: table.columns }))
+  return tables.map((table): Use => ({ table, needed: table.columns }))
 })
 
 const noSnapshot =
