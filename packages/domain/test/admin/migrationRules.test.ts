@@ -63,6 +63,16 @@ for (const [name, [First, first, Second, second]] of Object.entries(returns)) {
   )
 }
 
+it.effect("a migration from the current Schema has one finding, which says how to correct values", () =>
+  Effect.gen(function* () {
+    yield* mapOf(text).set(0, "A")
+    const lowercase = Migrations.migration(text, (each) => each.toLowerCase())
+    const findings = yield* Migrations.check([mapOf(text, lowercase)])
+    assert.lengthOf(findings, 1)
+    assert.include(findings[0]!.message, "update each entry")
+  }).pipe(inMemory)
+)
+
 const Optional = Schema.Struct({ name: text, phone: Schema.optionalKey(text) })
 const Required = Schema.Struct({ name: text, phone: text })
 const requirePhone = Effect.gen(function* () {
