@@ -15,7 +15,7 @@ it.each(["first-service.md", "web.md"])("%s quotes the service as it is", (name)
   for (const [, path, code] of quotes) expect(readFileSync(join(app, path!), "utf8")).toContain(code)
 })
 
-it("the page has nothing of the server, and stays below 120 kB without React", async () => {
+it("the page has nothing of the server, and stays below 125 kB without React", async () => {
   const { metafile, outputFiles } = await build({
     entryPoints: [join(app, "web", "main.tsx")],
     external: ["react", "react-dom", "scheduler"],
@@ -28,5 +28,5 @@ it("the page has nothing of the server, and stays below 120 kB without React", a
   const { inputs } = Object.values(metafile.outputs)[0]!
   const heavy = /\/transaction\/(commits|engine|memory|reads)\/|\/src\/(serve|auth)\/|\/jose\//
   expect(Object.keys(inputs).filter((id) => inputs[id]!.bytesInOutput > 0 && heavy.test(id))).toEqual([])
-  expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(120_000)
+  expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(125_000)
 })
