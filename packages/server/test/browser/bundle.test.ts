@@ -5,7 +5,7 @@ import { build } from "esbuild"
 import { expect, it } from "vitest"
 import { bundlePage } from "./bundle.ts"
 
-/** The guide promises this with any bundler. */
+/** The limit holds for any bundler. */
 const maxGzippedBytes = 125_000
 
 it("a typical page has nothing of the engine or the server, and stays below 125 kB", async () => {
