@@ -115,7 +115,7 @@ describe.each([
   )
 
   it.live("that sleeps durably is woken, and its writes count once", () => {
-    const sleep = DurableClock.sleep({ name: "pause", duration: 20 })
+    const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
     return Effect.gen(function* () {
       assert.deepStrictEqual([yield* start, yield* balance.get], [1, 70])
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(sleep, 1)))))
@@ -123,7 +123,7 @@ describe.each([
 
   it.live("that sends a message before it sleeps sends it once", () => {
     const deposit = Effect.flatMap(Bank.client, (client) => client("a").Deposit({ result: 0 }, { discard: true }))
-    const sleep = DurableClock.sleep({ name: "pause", duration: 20 })
+    const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
     return Effect.gen(function* () {
       yield* start
       // The entity handles its requests in order, so all earlier ones are done when this one is.

@@ -268,7 +268,7 @@ const handlers = Layer.mergeAll(
       const execute = Effect.sync(() => ++runs.charge)
       const charged = yield* Activity.make({ name: "charge", success: Schema.Int, execute })
       // It suspends the workflow, and a delayed message wakes it.
-      yield* DurableClock.sleep({ name: "pause", duration: "50 millis" })
+      yield* DurableClock.sleep({ name: "pause", duration: "50 millis", inMemoryThreshold: 0 })
       return charged
     })
   )

@@ -39,7 +39,7 @@ export const groupControlLaws: ReadonlyArray<Law> = [
       yield* failNext(jobs)
       yield* jobs.process(() => a.pause)
       yield* jobs.add(0, { id: "a6", group: { key: "a", concurrency: 3 }, delay: 50 })
-      yield* jobs.add(1, { id: "a3", group: "a", onDuplicate: "replace" })
+      yield* jobs.add(1, { id: "a3", group: { key: "a", concurrency: 3 }, onDuplicate: "replace" })
       yield* add("b1 b2")
       assert.deepEqual(yield* a.counts, { waiting: 0, delayed: 2, blocked: 3, active: 0 })
       yield* TestClock.adjust(100)
