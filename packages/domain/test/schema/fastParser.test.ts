@@ -179,3 +179,10 @@ it("checks each part of a recursive union once, although its tag comes last", ()
   expect(FastParser.decodeOption(Chain)(chain)).toEqual(Option.some(chain))
   expect(checks).toBe(10)
 })
+
+it("writes dates of all years as Effect does", () => {
+  const encode = FastParser.encodeOption(JsonCodec.of(Schema.Date))
+  const years = ["-000001", "0000", "0999", "1000", "1969", "2024", "9999", "+010000"]
+  for (const text of years.flatMap((year) => [`${year}-01-02T03:04:05.006Z`, `${year}-12-31T23:59:59.999Z`]))
+    expect(encode(new Date(text))).toEqual(Option.some(text))
+})

@@ -11,8 +11,10 @@ const containing = (text: string) => {
   const mayBeInNumber = /^[\d.e+-]*$/.test(text)
   const contains = (json: unknown): boolean => {
     if (typeof json === "string") return json.includes(text)
-    if (isNested(json)) return Object.values(json).some(contains) && !isMask(json)
-    return (mayBeInNumber || typeof json !== "number") && String(json).includes(text)
+    if (!isNested(json)) return (mayBeInNumber || typeof json !== "number") && String(json).includes(text)
+    if (Array.isArray(json)) return json.some(contains)
+    for (const name in json) if (contains(json[name])) return !isMask(json)
+    return false
   }
   return contains
 }

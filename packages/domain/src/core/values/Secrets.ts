@@ -180,8 +180,12 @@ const isPaths = (json: unknown): json is ReadonlyArray<Path> => Array.isArray(js
 /** Undoes the escapes that `JsonCodec` adds to marks within a value of `Schema.Json`. */
 const unescaped = (json: Json): Json => mapParts(isMarked(json, "literal") ? json.value : json, unescaped)
 
-const hasLabel = (json: Json): boolean =>
-  typeof json === "object" && json !== null && (isMarked(json, labelName) || Object.values(json).some(hasLabel))
+const hasLabel = (json: Json): boolean => {
+  if (typeof json !== "object" || json === null) return false
+  if (Array.isArray(json)) return json.some(hasLabel)
+  for (const name in json) if (hasLabel((json as Record<string, Json>)[name]!)) return true
+  return isMarked(json, labelName)
+}
 
 /** Hides the secrets of all labelled parts of some JSON. It keeps their labels. */
 export const hideLabelled = (json: Json): Json => (hasLabel(json) ? copyHidingLabelled(json) : json)

@@ -16,6 +16,7 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaParser from "effect/SchemaParser"
+import { dateFromString } from "effect/SchemaTransformation"
 import { copy } from "../astCopies.ts"
 import { typeIdOf } from "../keyParts.ts"
 import { functionOf } from "./declarations.ts"
@@ -94,6 +95,17 @@ const withChecks = (parse: Parser, ast: AST): Parser => {
   }
 }
 
+const twoDigits = (n: number): string => (n < 10 ? `0${n}` : `${n}`)
+
+/** Returns what `toISOString` does, which took a tenth of a search. Throws for an invalid date. */
+const isoOf = (date: Date): string => {
+  const year = date.getUTCFullYear()
+  if (!(year >= 1000 && year <= 9999)) return date.toISOString()
+  const day = `${year}-${twoDigits(date.getUTCMonth() + 1)}-${twoDigits(date.getUTCDate())}`
+  const time = `${twoDigits(date.getUTCHours())}:${twoDigits(date.getUTCMinutes())}:${twoDigits(date.getUTCSeconds())}`
+  return `${day}T${time}.${String(date.getUTCMilliseconds()).padStart(3, "0")}Z`
+}
+
 class Compiler {
   private readonly options: Options
   private readonly done = new WeakMap<AST, Parser>()
@@ -115,7 +127,8 @@ class Compiler {
   private encoding(links: ReadonlyArray<SchemaAST.Link> = []): Parser {
     return links.reduceRight<Parser>((parse, { to, transformation }) => {
       const decode = transformation._tag === "Transformation" ? transformation.decode : decline()
-      return andThen(andThen(parse, this.parserOf(to)), functionOf(decode, this.options))
+      const transform = decode === dateFromString.encode ? isoOf : functionOf(decode, this.options)
+      return andThen(andThen(parse, this.parserOf(to)), transform)
     }, identity)
   }
 

@@ -32,6 +32,11 @@ const ownOf = ({ kinds }: Field, value: Plain): Plain =>
 /** DuckDB works on this many rows at once. */
 const rowsInVector = 2048
 
+const maxUnflushedBytes = 4_000_000
+
+/** What DuckDB needs for a cell, besides the bytes of a text. */
+const cellBytes = 16
+
 export class TableCopy {
   readonly table: Table
   readonly columns: ReadonlyArray<Column>
@@ -43,6 +48,7 @@ export class TableCopy {
   vectorBytes = 0
   private rows = 0
   private bytes = 0
+  private unflushedBytes = 0
   private column: Column | undefined
   private readonly database: Database
   private appender!: DuckDb.DuckDBAppender
@@ -66,17 +72,22 @@ export class TableCopy {
 
   add(schema: number, row: ReadonlyArray<Plain>): void {
     if (this.rows++ % rowsInVector === 0) this.bytes = 0
+    const before = this.bytes
     for (let i = 0; i < row.length; i++) {
       const column = (this.column = this.columns[i]!)
       this.append(column.type, this.fitting(column.type, ownOf(column, row[i]!)))
     }
     if (row.length === 0) this.appender.appendNull()
     this.appender.endRow()
+    this.unflushedBytes += this.bytes - before + cellBytes * row.length
     this.vectorBytes = Math.max(this.vectorBytes, this.bytes)
     increment(this.entries, schema)
   }
 
-  flush(): void {
+  /** The appender would hold 200,000 rows by itself, however large. Flushing each page costs a twentieth of a query. */
+  flushIfFull(): void {
+    if (this.unflushedBytes < maxUnflushedBytes) return
+    this.unflushedBytes = 0
     this.appender.flushSync()
   }
 

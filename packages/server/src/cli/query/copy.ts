@@ -89,7 +89,7 @@ export const copy = Effect.fnUntraced(function* (
       const problem = yield* writing(database, async () => adders.get(name)!(entries))
       if (problem !== undefined)
         return yield* refuse(sources.length > 1 ? `Partition ${partition}: ${problem}` : problem)
-      yield* writing(database, () => setLimit().then(() => own.get(name)!.flush()))
+      yield* writing(database, () => setLimit().then(() => own.get(name)!.flushIfFull()))
       yield* count(entries.length)
     })
     const collections = Array.from(own, ([name, { table }]) => ({
