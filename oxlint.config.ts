@@ -55,7 +55,7 @@ const otherPackage: Ban = {
   regex: "^(\\.\\./)+((packages|apps)/)?(domain|raft|backends|tuplespace|server|demo)/(src|testing|test|page)/",
   message: "Import another package by one of its exports."
 }
-const tests: Ban = { regex: "^(\\.\\./)+test/", message: "Published code must not import test/." }
+const tests: Ban = { regex: "^((\\.\\./)+|@weft/\\w+/)test/", message: "Published code must not import test/." }
 const testing: Ban = { regex: "^(\\.\\./)+testing/", message: "src/ must not import testing/." }
 const unstableHash = "Effect's hash may change, so nothing that is stored or sent may depend on it. Use murmur3."
 const inSource = (home: string): Array<Ban> => [
@@ -99,103 +99,78 @@ const layer = (name: string, files: ReadonlyArray<string>, ...bans: Array<Ban>):
     [...inSource(`packages/${name}`), ...bans]
   )
 
-const transactions = ["backend", "interop", "transaction"]
-const engine = [...transactions, "store", "observe", "live", "sql", "schema"]
-const structures = [...engine, "sessions", "collections", "due"]
+/**
+ * The folders of `domain/src` above `core`, from the bottom. Each may import only those before it.
+ * The folders of an inner list may import each other.
+ */
+const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
+  "backend/",
+  "stm/interop/",
+  "stm/kernel/",
+  "stm/client/",
+  "stm/contention/",
+  "stm/past/",
+  "stm/memory/",
+  "stm/commits/",
+  "stm/reads/",
+  "stm/waiting/",
+  "stm/reports/",
+  "stm/engine/",
+  "stm/run/",
+  "stm/store/",
+  "stm/live/",
+  "stm/sql/",
+  "stm/explain/",
+  ["stm/Tx.ts", "stm/RetryPolicy.ts"],
+  "data/schema/",
+  ["data/sessions/", "data/expiry/", "data/collections/"],
+  "data/locks/",
+  "data/coordination/",
+  "work/jobs/",
+  "work/workflows/",
+  "admin/",
+  "partitions/",
+  "effect/",
+  "public/"
+].map((level) => [level].flat())
 
-/** The other folders of `domain/src` that each folder may import, besides `core`. */
-const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
-  backend: [],
-  interop: ["backend"],
-  transaction: ["backend", "interop"],
-  sql: [...transactions, "store"],
-  observe: [...transactions, "sql"],
-  live: [...transactions, "store", "schema"],
-  store: [...transactions, "observe", "live"],
-  schema: [...transactions, "store"],
-  sessions: structures,
-  due: structures,
-  collections: structures,
-  jobs: structures,
-  locks: structures,
-  coordination: [...structures, "locks"],
-  workflows: [...structures, "jobs"],
-  admin: [...structures, "jobs", "locks", "coordination"],
-  partitions: [...structures, "jobs", "admin"],
-  effect: [...structures, "jobs", "workflows"]
-}
-
-const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {
-  const allowed = [folder, ...domainArrows[folder]!, ...more]
+/** Bans what comes after this file or folder in `domainOrder`. */
+const laterThan = (path: string, allowed?: string): Ban => {
+  const level = domainOrder.findIndex((paths) => paths.some((each) => path.startsWith(each)))
+  const later = domainOrder.slice(level + 1).flat()
+  const parent = path.slice(0, path.indexOf("/") + 1)
+  const relative = later.filter((other) => other !== allowed).map((other) => other.replace(parent, `(${parent})?`))
   return {
-    regex: `^(\\.\\./)+(${Object.keys(domainArrows)
-      .filter((other) => !allowed.includes(other))
-      .join("|")})/`,
-    message: `${folder}/ must not import what is built on it. \`domainArrows\` in oxlint.config.ts lists what it may import.`
+    regex: `^(\\.\\./)+(${[...relative, "(index|extension|internal\\w*)\\.ts"].join("|")})`,
+    message: "A folder imports only those before it in `domainOrder` of oxlint.config.ts."
   }
 }
 
+const unlisted: Ban = { regex: "^\\.\\./", message: "Add this folder to `domainOrder` in oxlint.config.ts." }
+
+const onlyContract: Ban = {
+  regex: `^\\.\\./${noneOf(["../core/", "../backend/"])}`,
+  message: "The kernel imports only core/ and backend/. A feature takes part as a Participant."
+}
+
 const attempt: Ban = {
-  regex: "/transaction/kernel/Attempt\\.ts$",
-  message: "Operations use TxView. Only transaction/ and the `participants` in oxlint.config.ts know Attempt."
+  regex: "/stm/kernel/Attempt\\.ts$",
+  message: "Operations use TxView. Only stm/ and the `participants` in oxlint.config.ts know Attempt."
 }
 
-/** The files that take part in a transaction through its hooks, or run attempts. */
+/** The files outside `stm/` that take part in a transaction through its hooks, or run attempts. */
 const participants = [
-  "collections/map/buildThenRestart.ts",
-  "due/{FutureTimes,renewals,scheduleEviction}.ts",
-  "jobs/inbox/InboxProbe.ts",
-  "live/{liveQuery,View}.ts",
-  "schema/writeFences.ts",
-  "sessions/LockCheck.ts",
-  "sql/{ExternalCommit,giveWay,transactExternally}.ts",
-  "store/{expiredReads,liveReads}.ts"
+  "data/collections/View.ts",
+  "data/collections/map/buildThenRestart.ts",
+  "data/expiry/{FutureTimes,renewals,scheduleEviction}.ts",
+  "work/jobs/inbox/InboxProbe.ts"
 ]
 
-/** The folders of `transaction/`, from the bottom. Each may import only those before it. */
-const transactionFolders = [
-  "kernel",
-  "client",
-  "contention",
-  "past",
-  "memory",
-  "commits",
-  "reads",
-  "waiting",
-  "engine",
-  "run"
-]
+/** Any process cleans up after any other, also one that has no jobs. So these files know the cells of jobs. */
+const cleanups = ["data/sessions/cleanup.ts", "data/expiry/sweep.ts"]
 
-/** The files of features that the top of `transaction/` connects with the kernel. */
-const connected = [
-  "due/DueWork.ts",
-  "live/liveQuery.ts",
-  "live/StreamStarts.ts",
-  "observe/",
-  "sessions/eventually.ts",
-  "sessions/LockCheck.ts",
-  "sessions/LockFences.ts",
-  "store/Store.ts"
-]
-
-const outsideOf = (folder: string): ReadonlyArray<string> => {
-  if (folder === "kernel") return ["core/", "backend/"]
-  return ["core/", "backend/", "interop/", ...(["engine", "run", "."].includes(folder) ? connected : [])]
-}
-
-const onlyPaths = (prefixes: ReadonlyArray<string>): Ban => ({
-  regex: `^\\.\\./${noneOf(prefixes)}`,
-  message:
-    "This folder of transaction/ must not import it (`transactionFolders` in oxlint.config.ts). A feature takes part as a Participant."
-})
-
-const transactionLayer = (folder: string, height: number): OxlintOverride => {
-  const below = transactionFolders.slice(0, height).map((other) => `${other}/`)
-  const outside = outsideOf(folder).map((path) => `../${path}`)
-  return layer("domain", [`transaction/${folder}/*`], onlyPaths([...below, ...outside]))
-}
-
-const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder), attempt)
+const domainLayer = (path: string): OxlintOverride =>
+  layer("domain", [path.replace(/\/$/, "/**")], laterThan(path), ...(path.startsWith("stm/") ? [] : [attempt]))
 
 const serving = ["protocol", "auth", "collections"]
 
@@ -242,14 +217,11 @@ const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
   layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
-  ...Object.keys(domainArrows).map(domainLayer),
-  layer("domain", ["transaction/*.ts"], onlyPaths(outsideOf("."))),
-  ...transactionFolders.map(transactionLayer),
-  ...participants.map((files) => layer("domain", [files], domainBan(files.split("/")[0]!))),
-  // The imports against an arrow. ARCHITECTURE.md has the reason for each.
-  layer("domain", ["store/Store.ts"], domainBan("store", ["sessions"]), attempt),
-  layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"]), attempt),
-  layer("domain", ["due/sweep.ts"], domainBan("due", ["jobs"]), attempt),
+  layer("domain", ["{stm,data,work}/**"], unlisted),
+  ...domainOrder.flat().map(domainLayer),
+  layer("domain", ["stm/kernel/*"], onlyContract),
+  ...participants.map((files) => layer("domain", [files], laterThan(files))),
+  ...cleanups.map((file) => layer("domain", [file], laterThan(file, "work/jobs/"), attempt)),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
   ...Object.keys(serveArrows).map((folder) =>
     layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))
@@ -330,7 +302,7 @@ export default defineConfig({
     ...layers,
     // An attempt, its transaction and the interfaces that they call name each other's types.
     {
-      files: ["packages/domain/src/transaction/kernel/*"],
+      files: ["packages/domain/src/stm/kernel/*"],
       rules: { "import/no-cycle": ["error", { ignoreTypes: true }] }
     },
     {

@@ -25,12 +25,12 @@ export const staged = join(root, "dist", "packages")
 const projects = join(root, "dist", "projects")
 
 /** Exports for the repository's own tests, which are not published. */
-const UNPUBLISHED = "./testing/*"
+const unpublished = ["./testing/*", "./test/*"]
 
 /** The exports of a package that are published. */
 const publishedExports = (name: string): Json => {
-  const { [UNPUBLISHED]: _, ...published } = readJson(join(root, "packages", name, "package.json"))["exports"] as Json
-  return published
+  const exports = readJson(join(root, "packages", name, "package.json"))["exports"] as Json
+  return Object.fromEntries(Object.entries(exports).filter(([entry]) => !unpublished.includes(entry)))
 }
 
 /** The files to publish, as paths in the package: `src`, and the published test modules with what they import. */

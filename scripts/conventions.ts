@@ -15,7 +15,7 @@ const published = /^packages\/\w+\/src\//
 
 /** The code that stores times, or compares them with stored ones. */
 const usesStoredTimes =
-  /^packages\/(domain\/src\/(admin|collections|coordination|due|effect|jobs|locks|partitions|schema|sql|workflows|transaction\/(client|commits|contention|engine|kernel|memory|reads|waiting))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
+  /^packages\/(domain\/src\/(admin|effect|partitions|work|data\/(?!sessions)\w+|stm\/(client|commits|contention|engine|kernel|memory|reads|sql|waiting))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =
@@ -53,8 +53,8 @@ const effectInternals = [
 /** The files whose classes have `#` members, because `private` would hide nothing at run time. */
 const hidesMembers = [
   // Programs get these handles and sessions, and may log, compare or enumerate them.
-  /domain\/src\/(collections\/(\w+\/)?(D[A-Z]\w+|\w+Impl)|jobs\/JobsImpl)\.ts$/,
-  /\/src\/(sessions|client)\/(Sessions|SessionEnd|ClientSessions?)\.ts$/,
+  /domain\/src\/(data\/collections\/(\w+\/)?(D[A-Z]\w+|\w+Impl)|work\/jobs\/JobsImpl)\.ts$/,
+  /\/src\/(data\/sessions|client)\/(Sessions|SessionEnd|ClientSessions?)\.ts$/,
   // These hold tokens or keys.
   /server\/src\/(auth\/Authenticator|client\/transport\/(ClientLogin|failover|webSocketTransport)|serve\/net\/tls)\.ts$/,
   // Node adds properties of its own to a stream.
@@ -70,7 +70,7 @@ const rules: ReadonlyArray<Rule> = [
     message: "write `private`, or list the file in `hidesMembers` if its members must be hidden at run time"
   },
   {
-    files: /^packages\/domain\/src\/(?!interop\/)/,
+    files: /^packages\/domain\/src\/(?!stm\/interop\/)/,
     line: new RegExp(effectInternals.map(({ source }) => source).join("|")),
     unless: /"effect\/schema\//,
     message: "Effect may change this in any version: use it only in interop/, with a check that notices a change"

@@ -8,9 +8,9 @@
  * violation is printed with the shortest sequence of steps that leads to it. Progress goes to stderr.
  */
 import { parseArgs } from "node:util"
-import * as LockModels from "@weft/domain/testing/LockModels"
-import * as TupleModels from "@weft/tuplespace/testing/TupleModels"
-import { check, type Model, render } from "@weft/domain/testing/internal/ModelChecker"
+import * as LockModels from "@weft/domain/test/LockModels"
+import * as TupleModels from "@weft/tuplespace/test/TupleModels"
+import { check, type Model, render } from "@weft/domain/test/internal/ModelChecker"
 
 interface Group {
   readonly name: string

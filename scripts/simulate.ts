@@ -6,10 +6,10 @@
  */
 import { parseArgs } from "node:util"
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads"
-import { drawOptions, type Overrides } from "../packages/raft/testing/sim/Options.ts"
-import { rareProfile } from "../packages/raft/testing/sim/rareStates.ts"
-import { type RunSummary, RunTotals, summarize } from "../packages/raft/testing/sim/RunTotals.ts"
-import { simulate } from "../packages/raft/testing/sim/Simulation.ts"
+import { drawOptions, type Overrides } from "../packages/raft/test/support/sim/Options.ts"
+import { rareProfile } from "../packages/raft/test/support/sim/rareStates.ts"
+import { type RunSummary, RunTotals, summarize } from "../packages/raft/test/support/sim/RunTotals.ts"
+import { simulate } from "../packages/raft/test/support/sim/Simulation.ts"
 
 const usage = `node scripts/simulate.ts [options]
   --seeds N      how many seeds (default 300)
@@ -22,7 +22,7 @@ const usage = `node scripts/simulate.ts [options]
   --grep TEXT    lines of the trace that contain TEXT alone
   --once         run each seed once (no comparison of digests)
   --nodes N      voters at the start
-  --set JSON     overrides of the drawn options, see testing/sim/Options.ts (Overrides)
+  --set JSON     overrides of the drawn options, see test/support/sim/Options.ts (Overrides)
   --rare         aim most seeds at states that random options rarely reach
   --keep-going   do not stop at the first failure
   --quiet        the last line alone

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Archive, Backend, DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as FarStore from "../packages/domain/testing/FarStore.ts"
+import * as FarStore from "../packages/domain/test/support/FarStore.ts"
 import * as Sim from "../packages/domain/testing/Sim.ts"
 
 type Call = Effect.Effect<unknown, unknown, Store>

@@ -5,7 +5,7 @@ import { Store } from "@weft/domain"
 import { Effect, Layer } from "effect"
 import { onPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
-import { cases, processOf } from "../packages/domain/test/transaction/besideEffect/callbackCases.ts"
+import { cases, processOf } from "../packages/domain/test/stm/besideEffect/callbackCases.ts"
 
 const run = (address: () => string) => {
   for (const [i, [name, test]] of Object.entries(cases).entries()) {

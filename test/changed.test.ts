@@ -22,7 +22,7 @@ describe("the slow files of a change", () => {
     ["packages/backends/src/internal/postgres/sql/any.ts", [fastPath, engine]],
     ["packages/backends/test/redis/helper.ts", [redis]],
     ["packages/backends/src/Any.ts", [fastPath, redis]],
-    ["packages/domain/src/transaction/any.ts", [engine]],
+    ["packages/domain/src/stm/any.ts", [engine]],
     [redis, [redis]],
     ["README.md", [docs]],
     ["LICENSE", []]

@@ -30,31 +30,41 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ),
     ...imports("domain/src/*.ts", "../testing/kit.ts", "../test/kit.ts"),
     ...imports("domain/testing/*.ts", "../test/kit.ts", "@weft/server"),
+    ...imports("tuplespace/testing/*.ts", "@weft/domain/test/until"),
     ...imports("backends/test/*.ts", "../../domain/src/Key.ts"),
     ...imports("backends/src/*.ts", "@weft/server", "../../domain/src/Key.ts"),
     ...imports("tuplespace/src/*.ts", "@weft/raft", "effect/Hash"),
-    ...texts("domain/src/jobs/*.ts", `import { Hash } from "effect"`),
+    ...texts("domain/src/work/jobs/*.ts", `import { Hash } from "effect"`),
     ...imports("server/src/*.ts", "@weft/demo/Index", "preact"),
     ...imports("new/src/*.ts", "@weft/domain"),
     ...texts("raft/src/*.ts", `import type { X } from "@weft/domain"`, `export * from "@weft/server"`),
-    ...imports(core, "effect/Clock", "../../store/Store.ts"),
+    ...imports(core, "effect/Clock", "../../stm/store/Store.ts"),
     ...imports("raft/src/core/*.ts", "../Driver.ts", "node:path"),
     ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
     ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
-    ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
-    ...imports("domain/src/transaction/kernel/*.ts", "../client/Policy.ts", "../Tx.ts", "../../interop/fibers.ts"),
-    ...imports("domain/src/transaction/commits/*.ts", "../reads/Fetcher.ts", "../../observe/Tally.ts"),
-    ...imports("domain/src/interop/*.ts", "../transaction/kernel/Transaction.ts", "../workflows/stored/entries.ts"),
-    ...imports("domain/src/collections/*.ts", "../transaction/kernel/Attempt.ts"),
-    ...imports("domain/src/transaction/*.ts", "../schema/Codec.ts", "../admin/Catalog.ts"),
-    ...imports("domain/src/schema/json/*.ts", "../../collections/DRef.ts", "../../jobs/DJobs.ts"),
-    ...imports("domain/src/collections/map/*.ts", "../../jobs/DJobs.ts", "../../admin/migrate/rewrite.ts"),
-    ...imports("domain/src/sessions/*.ts", "../jobs/stored/states/JobStates.ts"),
-    ...imports("domain/src/due/*.ts", "../jobs/stored/states/retention.ts"),
-    ...imports("domain/src/store/*.ts", "../sessions/eventually.ts"),
-    ...imports("domain/src/jobs/worker/*.ts", "../../admin/Catalog.ts", "../../partitions/Partitions.ts"),
-    ...imports("domain/src/jobs/*.ts", "../workflows/inspect.ts"),
-    ...imports("domain/src/workflows/*.ts", "../admin/Catalog.ts", "../effect/WeftCluster.ts"),
+    ...imports("domain/src/backend/*.ts", "../stm/Tx.ts", "../index.ts"),
+    ...imports(
+      "domain/src/stm/run/*.ts",
+      "../../data/sessions/Sessions.ts",
+      "../store/Store.ts",
+      "../Tx.ts",
+      "node:fs"
+    ),
+    ...imports("domain/src/stm/kernel/*.ts", "../client/Policy.ts", "../Tx.ts", "../interop/fibers.ts"),
+    ...imports("domain/src/stm/commits/*.ts", "../reads/Fetcher.ts", "../../stm/reports/Tally.ts"),
+    ...imports("domain/src/stm/interop/*.ts", "../kernel/Transaction.ts", "../../work/workflows/stored/entries.ts"),
+    ...imports("domain/src/stm/store/moves/*.ts", "../../live/liveQuery.ts", "../../../data/sessions/Sessions.ts"),
+    ...imports("domain/src/stm/*.ts", "../data/schema/Codec.ts", "../admin/Catalog.ts"),
+    ["domain/src/stm/Tx.ts", `import type { X } from "../data/schema/Codec.ts"`],
+    ...imports("domain/src/data/unlisted/*.ts", "../schema/Codec.ts"),
+    ...imports("domain/src/data/collections/*.ts", "../../stm/kernel/Attempt.ts", "../locks/Lock.ts"),
+    ...imports("domain/src/data/schema/json/*.ts", "../../collections/DRef.ts", "../../../work/jobs/DJobs.ts"),
+    ...imports("domain/src/data/collections/map/*.ts", "../../../work/jobs/DJobs.ts", "../../../admin/Catalog.ts"),
+    ...imports("domain/src/data/sessions/*.ts", "../../work/jobs/stored/states/JobStates.ts"),
+    ...imports("domain/src/data/expiry/*.ts", "../../work/jobs/stored/states/retention.ts"),
+    ...imports("domain/src/work/jobs/worker/*.ts", "../../../admin/Catalog.ts", "../../../partitions/Partitions.ts"),
+    ...imports("domain/src/work/jobs/*.ts", "../workflows/inspect.ts"),
+    ...imports("domain/src/work/workflows/*.ts", "../../admin/Catalog.ts", "../../effect/WeftCluster.ts"),
     ...imports("server/src/protocol/*.ts", "../client/calls/retry.ts", "../serve/listen.ts", "../StoreServer.ts"),
     ...imports("server/src/client/*.ts", "../serve/listen.ts", "../auth/Rights.ts", "../admin/load.ts", "../Tcp.ts"),
     ...imports("server/src/client/*.ts", "../collections/map.ts", "@weft/server/StoreServer"),
@@ -87,13 +97,9 @@ const accepted: ReadonlyArray<Example> = [
   ...imports(core, "./Key.ts", "../values/Value.ts", "effect/Option"),
   ...imports("tuplespace/src/core/*.ts", "@weft/domain/core/keys/Key"),
   ...imports("backends/src/*.ts", "@weft/domain/Backend", "node:fs/promises", "./internal/file/FileStore.ts"),
-  ...imports(
-    "domain/src/transaction/kernel/*.ts",
-    "./Ending.ts",
-    "../../backend/Backend.ts",
-    "../../core/invariant.ts"
-  ),
-  ...imports("domain/src/transaction/reads/*.ts", "../commits/GroupCommit.ts"),
+  ...imports("domain/src/stm/kernel/*.ts", "./Ending.ts", "../../backend/Backend.ts", "../../core/invariant.ts"),
+  ...imports("domain/src/stm/reads/*.ts", "../commits/GroupCommit.ts"),
+  ...imports("domain/src/data/sessions/*.ts", "../collections/queue/QueueCells.ts", "../../stm/Tx.ts"),
   ...imports("domain/testing/*.ts", "@effect/vitest", "../src/Key.ts"),
   ...imports("server/src/client/*.ts", "./retry.ts", "../protocol/Wire.ts"),
   ...imports("server/src/client/calls/*.ts", "../Servers.ts", "../../protocol/Wire.ts"),
@@ -169,14 +175,18 @@ describe("conventions", () => {
       "  *#a() {"
     ),
     ...texts(
-      "packages/domain/src/workflows/a.ts",
+      "packages/domain/src/work/workflows/a.ts",
       "fiber._stack",
       "fiber.interruptible",
       "scope.state.finalizers",
       `Reflect.get(fiber, "a")`,
       `Context.Reference("effect/sql/Hidden")`
     ),
-    ...texts("packages/domain/src/jobs/a.ts", "const now = yield* Clock.currentTimeMillis", "const now = Date.now()"),
+    ...texts(
+      "packages/domain/src/work/jobs/a.ts",
+      "const now = yield* Clock.currentTimeMillis",
+      "const now = Date.now()"
+    ),
     ...texts(
       "packages/server/src/a.ts",
       `error.message.includes("a")`,
@@ -197,7 +207,7 @@ describe("conventions", () => {
 })
 
 describe("docstrings", () => {
-  const path = "packages/domain/src/collections/DNew.ts"
+  const path = "packages/domain/src/data/collections/DNew.ts"
   const result = "Effect.Effect<void, StoreError>"
   const lacks = (text: string) => incompleteDocstrings({ path, text }).map((line) => line.split("lacks: ")[1])
   const parts = ["Returns nothing.", "- Errors: `Denied`.", "- Conflicts: none.", "- Cost: 1 read."]

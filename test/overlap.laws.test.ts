@@ -8,7 +8,7 @@ import { temporaryDirectory } from "../packages/backends/test/services/kit.ts"
 import { onCeph } from "../packages/backends/test/services/onCeph.ts"
 import { onPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
-import { overlapLaw } from "../packages/domain/testing/collections/overlapLaw.ts"
+import { overlapLaw } from "../packages/domain/test/support/collections/overlapLaw.ts"
 import { openRemote } from "../packages/server/test/support/connection.ts"
 
 const law = (address: () => string) => void it.live("holds", () => overlapLaw.run(Backends.layer(address())))

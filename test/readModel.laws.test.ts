@@ -8,7 +8,7 @@ import { temporaryDirectory } from "../packages/backends/test/services/kit.ts"
 import { onCeph } from "../packages/backends/test/services/onCeph.ts"
 import { onPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
-import { readModelLaw } from "../packages/domain/testing/collections/readModelLaw.ts"
+import { readModelLaw } from "../packages/domain/test/support/collections/readModelLaw.ts"
 import { openRemote } from "../packages/server/test/support/connection.ts"
 
 const law = (address: () => string) => void it.live("holds", () => readModelLaw.run(Backends.layer(address())))

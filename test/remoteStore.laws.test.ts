@@ -4,11 +4,11 @@
  */
 import { Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
-import * as LockSuite from "@weft/domain/testing/LockSuite"
-import { provideStore } from "@weft/domain/testing/internal/provideStore"
+import * as LockSuite from "@weft/domain/test/LockSuite"
+import { provideStore } from "@weft/domain/test/internal/provideStore"
 import { storeSuites } from "../packages/backends/test/services/storeSuites.ts"
 import { openRemote } from "../packages/server/test/support/connection.ts"
-import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
+import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
 import { isFullScale } from "@weft/domain/testing/scale"
 
 const calls = new StoreCalls()

@@ -4,7 +4,7 @@ import { Effect, Fiber, Layer, Redacted, Schedule, Schema, Stream } from "effect
 import { DJobs, DSet, DTopic, Store, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { withRedis } from "../packages/backends/test/services/onRedis.ts"
 import { token } from "../packages/server/test/support/machine.ts"
 import { site } from "../packages/server/test/support/runBook.ts"

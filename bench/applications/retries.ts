@@ -10,7 +10,7 @@ import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { DMap, RetryPolicy, Store, Tx } from "@weft/domain"
-import * as FarStore from "@weft/domain/testing/FarStore"
+import * as FarStore from "@weft/domain/test/FarStore"
 import { Sim } from "@weft/domain/testing/Sim"
 import { percentile, type Subject, type Workload } from "../lib.ts"
 

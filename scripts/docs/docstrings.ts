@@ -9,10 +9,10 @@ import { type Block, blocksOf } from "./blocks.ts"
 
 /** The files that declare public operations, under `packages`. */
 const publicFiles = [
-  /domain\/src\/(collections|jobs)\/(\w+\/)?(D[A-Z]\w+|\w+Types)/,
+  /domain\/src\/(data\/collections|work\/jobs)\/(\w+\/)?(D[A-Z]\w+|\w+Types)/,
   /domain\/src\/admin\/(Catalog|migrate\/Migrations|backup\/Backup)/,
-  /domain\/src\/(transaction\/Tx|store\/(Store|Namespaces)|live\/View|partitions\/Partitions)/,
-  /domain\/src\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
+  /domain\/src\/(stm\/Tx|stm\/store\/(Store|Namespaces)|data\/collections\/View|partitions\/Partitions)/,
+  /domain\/src\/data\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
   /tuplespace\/src\/TupleSpace|raft\/src\/(Replicated|Locks)/,
   /backends\/src\/(\w+Backend|Backends|PostgresTx)|server\/src\/([A-Z]\w+|client\/RemoteBackend)/
 ].map(({ source }) => new RegExp(`^packages/(${source})\\.ts$`))

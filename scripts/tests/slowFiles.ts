@@ -20,10 +20,12 @@ export const slowFiles = (): ReadonlyArray<string> =>
     .toSorted()
 
 /** Folders whose names tell no subject. */
-const general = new Set("packages apps src test testing internal domain backends server core support".split(" "))
+const general = new Set(
+  "packages apps src test testing internal domain backends server core data work support".split(" ")
+)
 
 /** Subjects that have a second name among the tests. */
-const otherNames: Readonly<Record<string, string>> = { tuplespace: "tuples", transaction: "engine", page: "browser" }
+const otherNames: Readonly<Record<string, string>> = { tuplespace: "tuples", stm: "engine", page: "browser" }
 
 const testsOfPath = (path: string, files: ReadonlyArray<string>): ReadonlyArray<string> => {
   if (path.endsWith(".test.ts")) return [path]

@@ -5,7 +5,7 @@
 import * as fs from "node:fs"
 import { Cause, Effect, Exit } from "effect"
 import { expect, it } from "vitest"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { run } from "../../packages/server/test/support/served.ts"
 import { type Feature, features, others, type Step } from "./features.ts"
 import { type Place, places } from "./places.ts"

@@ -11,7 +11,7 @@ import { Backend, DCounter, DJobs, DQueue, Lock, Sessions, Store, Tx } from "@we
 import { requeueInBackground } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { Client, Collections, ServerFunction } from "@weft/server"
 import * as Monitoring from "@weft/server/Monitoring"
 import * as RemoteStore from "@weft/server/RemoteStore"

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Option, Schema } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Lock, Tx, View } from "@weft/domain"
-import { removeSession, sessionId } from "@weft/domain/testing/locks/deadSessions"
+import { removeSession, sessionId } from "@weft/domain/test/locks/deadSessions"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { memory, open } from "./twiceKit.ts"
 

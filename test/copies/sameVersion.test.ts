@@ -12,14 +12,14 @@ import type * as Network from "@weft/raft/LocalNetwork"
 import { Collections } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
 import { LocalTupleSpace, StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import * as Sessions from "../../packages/domain/src/sessions/Sessions.ts"
+import * as Sessions from "../../packages/domain/src/data/sessions/Sessions.ts"
 import { newFiles } from "../tuples/files.ts"
 import { loadCopy, loadWeft, second } from "./loadCopy.ts"
 
 const copy = await loadWeft(second)
 const CopySchema = await loadCopy<typeof Schema>(second, "effect/Schema")
 const { LocalNetwork } = await loadCopy<typeof Network>(second, "@weft/raft/LocalNetwork")
-const sessionsModule = "../../packages/domain/src/sessions/Sessions.ts"
+const sessionsModule = "../../packages/domain/src/data/sessions/Sessions.ts"
 const copySessions = await loadCopy<typeof Sessions>(second, sessionsModule)
 const newFile = newFiles()
 

@@ -6,13 +6,13 @@ import { Effect, Layer } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
-import type * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
-import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
-import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
-import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
-import * as LockSuite from "@weft/domain/testing/LockSuite"
-import * as SessionSuite from "@weft/domain/testing/SessionSuite"
-import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import type * as CollectionSuite from "@weft/domain/test/CollectionSuite"
+import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
+import { provideCoordinationStore, provideStore } from "@weft/domain/test/internal/provideStore"
+import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
+import * as LockSuite from "@weft/domain/test/LockSuite"
+import * as SessionSuite from "@weft/domain/test/SessionSuite"
+import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { sampleTests } from "../../packages/backends/test/services/sampleTests.ts"
 import { newFiles } from "../tuples/files.ts"
@@ -25,7 +25,7 @@ sampleTests(3)
 
 // This suite calls `Store.layer` itself. So it is the suite that is copied, with its collections.
 const collectionSuite = (name: string, suitesBorrow: RegExp) =>
-  loadCopy<typeof CollectionSuite>({ name, suitesBorrow }, "@weft/domain/testing/CollectionSuite")
+  loadCopy<typeof CollectionSuite>({ name, suitesBorrow }, "@weft/domain/test/CollectionSuite")
 const withOtherStore = await collectionSuite("otherStore", /\/(Store|Archive|Backup|Catalog|Migrations)\.ts$/)
 const withOtherTx = await collectionSuite("otherTx", /\/(Store|Tx|View)\.ts$/)
 

@@ -8,7 +8,7 @@ import { Activity, Workflow } from "effect/workflow"
 import { Backends } from "@weft/backends"
 import { DJobs, DQueue } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
-import { patientMillis, patientStore } from "@weft/domain/testing/patience"
+import { patientMillis, patientStore } from "@weft/domain/test/patience"
 
 export type Release = "old" | "new"
 

@@ -16,8 +16,8 @@ import { DQueue, DRef, Store, Tx } from "@weft/domain"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
 import { outsideTransactions } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
-import { until } from "@weft/domain/testing/until"
+import { withoutSyncMethods } from "@weft/domain/test/CollectionSuite"
+import { until } from "@weft/domain/test/until"
 
 const balance = DRef.make("balance", { value: Schema.Int, initial: 100 })
 const approvals = DQueue.make("approvals", { value: Schema.Int })

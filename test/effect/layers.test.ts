@@ -34,7 +34,7 @@ import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
-import * as Make from "@weft/domain/testing/effect/clusterMessages"
+import * as Make from "@weft/domain/test/effect/clusterMessages"
 import { inBoth, stores } from "./stores.ts"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 

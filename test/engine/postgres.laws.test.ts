@@ -1,5 +1,5 @@
 /** The suite of the engine on PostgreSQL. `WEFT_SUITES=all`: also that of tuple spaces, and both behind PgBouncer. */
-import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { onBothWays, runsAllSuites } from "../../packages/backends/test/services/onPostgres.ts"
 import { suiteOptions } from "../tuples/suiteOptions.ts"
 import { suite } from "./suite.ts"

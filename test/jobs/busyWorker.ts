@@ -5,7 +5,7 @@
 import { Effect, Schema } from "effect"
 import { Backends } from "@weft/backends"
 import { DJobs, Sessions, Store } from "@weft/domain"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 
 export const leaseMillis = 3_000
 export const collections = { pdfs: DJobs.make("pdfs", { value: Schema.Int, keepCompleted: "1 day" }) }

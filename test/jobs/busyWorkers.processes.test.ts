@@ -1,6 +1,6 @@
 /**
  * A process whose handler never yields loses its job, although its connections stay open. That a process which makes
- * progress keeps its jobs is a claim about time, so `packages/domain/test/sessions` simulates it.
+ * progress keeps its jobs is a claim about time, so `packages/domain/test/data/sessions` simulates it.
  */
 import { fork } from "node:child_process"
 import { once } from "node:events"

@@ -4,7 +4,7 @@ import type { Backend } from "@weft/domain"
 import type { Cell, Change, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as FarStore from "../../packages/domain/testing/FarStore.ts"
+import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"
 import { counts, noCounts, type Row, type Share, type Step } from "./rows.ts"
 

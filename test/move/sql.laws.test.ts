@@ -4,7 +4,7 @@ import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
 import { expect } from "vitest"
 import { Backends, PostgresTx } from "@weft/backends"
 import { DJobs, Move, Store } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { session, workerOf } from "../../packages/backends/test/postgres/inboxTools.ts"
 import {
   clientLayer,

@@ -2,7 +2,7 @@
 import { Effect, Predicate, References } from "effect"
 import { Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as FarStore from "../../packages/domain/testing/FarStore.ts"
+import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import { Prng } from "../../packages/domain/testing/Prng.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"
 import type { Step } from "../joins/rows.ts"

@@ -1,7 +1,7 @@
 /** The law of readers on Ceph. */
 import { Effect } from "effect"
 import * as CephBackend from "@weft/backends/CephBackend"
-import * as ReaderSuite from "@weft/domain/testing/ReaderSuite"
+import * as ReaderSuite from "@weft/domain/test/ReaderSuite"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 
 onCeph("on Ceph", ({ fresh }) =>

@@ -6,7 +6,7 @@ import { Effect, Exit, Option, Schema } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Prng } from "@weft/domain/testing/Prng"
-import { patientStore } from "@weft/domain/testing/patience"
+import { patientStore } from "@weft/domain/test/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 

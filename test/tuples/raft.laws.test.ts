@@ -1,5 +1,5 @@
 /** The suite of tuple spaces on Raft clusters. `WEFT_SCALE=full`: also on a served store. */
-import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onRaft } from "../../packages/backends/test/services/onRaft.ts"
 import { openRemote } from "../../packages/server/test/support/connection.ts"

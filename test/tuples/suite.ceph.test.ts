@@ -1,5 +1,5 @@
 /** The suite of tuple spaces on Ceph. `WEFT_SCALE=full`: with workers in processes. */
-import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { sampleTests } from "../../packages/backends/test/services/sampleTests.ts"

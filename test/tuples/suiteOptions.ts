@@ -2,10 +2,10 @@
 import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import type { Backend, Store } from "@weft/domain"
-import { patientStore } from "@weft/domain/testing/patience"
+import { patientStore } from "@weft/domain/test/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
-import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/testing/provideStore"
-import type * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/test/provideStore"
+import type * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
 import type { OnRaft } from "../../packages/backends/test/services/onRaft.ts"
 

@@ -3,9 +3,9 @@ import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { Store } from "@weft/domain/Store"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
-import { provideStore } from "@weft/tuplespace/testing/provideStore"
-import { WorkerSpace, predicates, tuple } from "@weft/tuplespace/testing/tuples/suiteSpace"
-import { suiteWorkers } from "@weft/tuplespace/testing/tuples/workers"
+import { provideStore } from "@weft/tuplespace/test/provideStore"
+import { WorkerSpace, predicates, tuple } from "@weft/tuplespace/test/tuples/suiteSpace"
+import { suiteWorkers } from "@weft/tuplespace/test/tuples/workers"
 import * as WorkerHost from "@weft/tuplespace/WorkerHost"
 
 const board = Layer.effect(

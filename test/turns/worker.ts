@@ -10,7 +10,7 @@ import * as History from "@weft/domain/testing/History"
 import { Prng } from "@weft/domain/testing/Prng"
 import { transact } from "@weft/domain/testing/Workloads"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import { attemptOf } from "../../packages/domain/src/transaction/run/runTransaction.ts"
+import { attemptOf } from "../../packages/domain/src/stm/run/runTransaction.ts"
 import { read, write } from "../../packages/domain/testing/workloads/recordedCells.ts"
 
 /** A signal is what the process sends to itself in the middle of its next turn. */

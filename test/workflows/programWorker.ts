@@ -4,9 +4,9 @@ import { appendFileSync } from "node:fs"
 import { Effect, Layer, Logger } from "effect"
 import { Backends } from "@weft/backends"
 import { Sessions, Store } from "@weft/domain"
-import { workers } from "../../packages/domain/test/workflows/programs/interpret.ts"
-import type { Writer } from "../../packages/domain/test/workflows/programs/Ledger.ts"
-import { engine } from "../../packages/domain/test/workflows/programs/Operator.ts"
+import { workers } from "../../packages/domain/test/work/workflows/programs/interpret.ts"
+import type { Writer } from "../../packages/domain/test/work/workflows/programs/Ledger.ts"
+import { engine } from "../../packages/domain/test/work/workflows/programs/Operator.ts"
 
 /** The monotonic clock is the same for all processes of a machine. */
 const now = () => Number(process.hrtime.bigint()) / 1e6

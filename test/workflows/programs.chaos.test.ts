@@ -12,11 +12,16 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
 import { startPostgres, withoutPostgres } from "../../packages/backends/test/services/postgres.ts"
-import { generate } from "../../packages/domain/test/workflows/programs/generate.ts"
-import { faultsOf } from "../../packages/domain/test/workflows/programs/laws.ts"
-import { committed, merge, printEvents, type Writer } from "../../packages/domain/test/workflows/programs/Ledger.ts"
-import { Operator } from "../../packages/domain/test/workflows/programs/Operator.ts"
-import { print, type Scenario } from "../../packages/domain/test/workflows/programs/Program.ts"
+import { generate } from "../../packages/domain/test/work/workflows/programs/generate.ts"
+import { faultsOf } from "../../packages/domain/test/work/workflows/programs/laws.ts"
+import {
+  committed,
+  merge,
+  printEvents,
+  type Writer
+} from "../../packages/domain/test/work/workflows/programs/Ledger.ts"
+import { Operator } from "../../packages/domain/test/work/workflows/programs/Operator.ts"
+import { print, type Scenario } from "../../packages/domain/test/work/workflows/programs/Program.ts"
 import { engineAt, ledgerIn } from "./programWorker.ts"
 
 const seed = chooseSeed()

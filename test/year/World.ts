@@ -4,7 +4,7 @@ import type { Store } from "@weft/domain"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
-import * as FarStore from "@weft/domain/testing/FarStore"
+import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
 
 export const dayMillis = 86_400_000

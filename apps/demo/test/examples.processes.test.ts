@@ -7,7 +7,7 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 
 let folder = ""
 const running: Array<ChildProcess> = []

@@ -13,9 +13,9 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
-import { withDigest } from "../src/interop/idempotencyKeys.ts"
-import { SimulatedTimeSlices, TimeSlices } from "../src/sessions/TimeSlices.ts"
-import { fromRandom, SessionNames } from "../src/transaction/client/SessionNames.ts"
+import { withDigest } from "../src/stm/interop/idempotencyKeys.ts"
+import { SimulatedTimeSlices, TimeSlices } from "../src/data/sessions/TimeSlices.ts"
+import { fromRandom, SessionNames } from "../src/stm/client/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 
 export interface Options {

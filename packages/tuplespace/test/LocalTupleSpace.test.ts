@@ -3,8 +3,8 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema, Scope, Stream } from "effect"
 import * as LocalTupleSpace from "../src/LocalTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
-import * as TupleSpaceSuite from "../testing/TupleSpaceSuite.ts"
-import { withClockAhead } from "../testing/tuples/testHelpers.ts"
+import * as TupleSpaceSuite from "./support/TupleSpaceSuite.ts"
+import { withClockAhead } from "./support/tuples/testHelpers.ts"
 
 TupleSpaceSuite.suite("a tuple space of this process", {
   make: (definition) =>

@@ -4,12 +4,12 @@ import { Effect, Fiber, Layer, Schedule, Schema, SchemaGetter } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
-import { withShortAnswers } from "@weft/domain/testing/internal/ShortAnswers"
-import { until } from "@weft/domain/testing/until"
+import { withShortAnswers } from "@weft/domain/test/internal/ShortAnswers"
+import { until } from "@weft/domain/test/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
-import { provideStore, countRangeReads, countWakeUps } from "../testing/provideStore.ts"
-import * as TupleSpaceSuite from "../testing/TupleSpaceSuite.ts"
+import { provideStore, countRangeReads, countWakeUps } from "./support/provideStore.ts"
+import * as TupleSpaceSuite from "./support/TupleSpaceSuite.ts"
 
 const later = () =>
   Layer.sync(Backend, () => {

@@ -1,7 +1,7 @@
 /** Checks every state of small models of tuple spaces (`testing/TupleModels.ts`). `npm run model` has larger ones. */
-import { check, render } from "@weft/domain/testing/internal/ModelChecker"
+import { check, render } from "@weft/domain/test/internal/ModelChecker"
 import { assert, describe, it } from "vitest"
-import * as TupleModels from "../testing/TupleModels.ts"
+import * as TupleModels from "./support/TupleModels.ts"
 
 describe("TupleModels", () => {
   for (const { models, name } of TupleModels.short()) {

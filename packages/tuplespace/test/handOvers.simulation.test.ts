@@ -6,14 +6,14 @@ import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { Operation } from "@weft/domain/extension"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
-import * as FarStore from "@weft/domain/testing/FarStore"
+import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
 import { orphanMillis } from "../src/internal/SpaceWatcher.ts"
 import { maskPrefix, takesPrefix } from "../src/internal/SpaceKeys.ts"
 import { makeRecord } from "../src/internal/TakerTickets.ts"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
-import { makeCells } from "../testing/tupleModel/state.ts"
+import { makeCells } from "./support/tupleModel/state.ts"
 
 /** The name is that of `makeCells`. */
 const space = StoreTupleSpace.make("s", { tuple: Schema.Tuple([Schema.String, Schema.Number]) })

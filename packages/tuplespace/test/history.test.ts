@@ -1,7 +1,7 @@
 import { describe } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as HistorySuite from "@weft/domain/testing/HistorySuite"
+import * as HistorySuite from "@weft/domain/test/HistorySuite"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
 const space = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.Literal("task")]) })

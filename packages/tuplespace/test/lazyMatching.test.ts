@@ -4,7 +4,7 @@
  */
 import { assert, it } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { compare } from "../testing/LazyMatching.ts"
+import { compare } from "./support/LazyMatching.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 20261128)
 const orders = isFullScale ? 200_000 : 5_000

@@ -7,7 +7,7 @@ import { assert, it } from "vitest"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
-import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
+import { withoutSyncMethods } from "@weft/domain/test/CollectionSuite"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
 const takers = 200

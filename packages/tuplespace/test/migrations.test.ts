@@ -6,7 +6,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Operation } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { rangeOf } from "../src/internal/SpaceKeys.ts"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 

@@ -2,9 +2,9 @@
 import { Effect, Option, Schema } from "effect"
 import { Migrations } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { type Kind, present } from "@weft/domain/testing/evolution/kinds"
-import { convert, type Version } from "@weft/domain/testing/evolution/releases"
-import * as SchemaHistories from "@weft/domain/testing/SchemaHistories"
+import { type Kind, present } from "@weft/domain/test/evolution/kinds"
+import { convert, type Version } from "@weft/domain/test/evolution/releases"
+import * as SchemaHistories from "@weft/domain/test/SchemaHistories"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 

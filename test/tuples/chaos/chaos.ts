@@ -16,7 +16,7 @@ import { Store } from "@weft/domain/Store"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as Tx from "@weft/domain/Tx"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { Audit } from "./Audit.ts"
 import { ledger, space, spaceName } from "./load.ts"
 

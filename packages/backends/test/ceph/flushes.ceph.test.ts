@@ -5,7 +5,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schema } from "effect"
 import { DMap, Store } from "@weft/domain"
-import { countBytes } from "@weft/domain/testing/internal/readCostLaw"
+import { countBytes } from "@weft/domain/test/internal/readCostLaw"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { locking } from "../../src/internal/ceph/Cluster.ts"

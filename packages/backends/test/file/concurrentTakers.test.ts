@@ -2,7 +2,7 @@ import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
-import * as ConcurrentTakers from "@weft/domain/testing/internal/ConcurrentTakers"
+import * as ConcurrentTakers from "@weft/domain/test/internal/ConcurrentTakers"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
 

@@ -5,11 +5,11 @@ import * as path from "node:path"
 import { afterAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import * as Coordination from "@weft/domain/Coordination"
-import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
-import { provideCoordinationStore } from "@weft/domain/testing/internal/provideStore"
+import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
+import { provideCoordinationStore } from "@weft/domain/test/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
-import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
-import { patientStore } from "@weft/domain/testing/patience"
+import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
+import { patientStore } from "@weft/domain/test/patience"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-coordination-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))

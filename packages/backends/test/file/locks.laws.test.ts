@@ -5,11 +5,11 @@ import * as path from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import * as Lock from "@weft/domain/Lock"
-import * as LockSuite from "@weft/domain/testing/LockSuite"
-import { provideStore } from "@weft/domain/testing/internal/provideStore"
+import * as LockSuite from "@weft/domain/test/LockSuite"
+import { provideStore } from "@weft/domain/test/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
-import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
-import { patientStore } from "@weft/domain/testing/patience"
+import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
+import { patientStore } from "@weft/domain/test/patience"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))

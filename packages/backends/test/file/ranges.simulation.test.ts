@@ -4,7 +4,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as Prng from "@weft/domain/testing/Prng"
-import * as RangeHistories from "@weft/domain/testing/internal/RangeHistories"
+import * as RangeHistories from "@weft/domain/test/internal/RangeHistories"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
 

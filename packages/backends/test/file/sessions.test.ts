@@ -2,7 +2,7 @@
 import * as path from "node:path"
 import { Effect, Layer } from "effect"
 import { Store } from "@weft/domain/Store"
-import * as SessionSuite from "@weft/domain/testing/SessionSuite"
+import * as SessionSuite from "@weft/domain/test/SessionSuite"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
 

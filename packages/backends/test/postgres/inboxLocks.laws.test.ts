@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Schema, Scope } from "effect"
 import { DJobs } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { locks } from "../../src/internal/postgres/inbox/inboxLocks.ts"
 import { inboxNameOf } from "../../src/internal/postgres/tags.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"

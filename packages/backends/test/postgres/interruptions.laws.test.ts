@@ -1,7 +1,7 @@
 /** An interrupted call leaves nothing on its connection that the next call would get, or wait for. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Redacted } from "effect"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 import * as Endpoint from "../../src/internal/postgres/connections/Endpoint.ts"
 import * as Server from "../../src/internal/postgres/connections/Server.ts"
 import { type OnPostgres, onPgBouncer, onPostgres } from "../services/onPostgres.ts"

@@ -1,7 +1,7 @@
 /** Settings of a client that count its connections, and record which functions it calls. */
 import * as net from "node:net"
 import { Redacted } from "effect"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 
 export class Wiretap {
   openConnections = 0

@@ -7,7 +7,7 @@ import { type CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKi
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
-import { patientStore } from "@weft/domain/testing/patience"
+import { patientStore } from "@weft/domain/test/patience"
 import { scriptOf } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { writeBatch } from "../../src/internal/redis/lua/commitCodec.ts"

@@ -5,7 +5,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { defaults } from "@weft/domain/core/commits/Limits"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 import { connect, scriptOf } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { writeBatch } from "../../src/internal/redis/lua/commitCodec.ts"

@@ -1,7 +1,7 @@
 /** Pushes are in order only within one connection. A follower with channels on two would skip commits without a sign. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 import { headOf } from "../../src/internal/redis/connections/clientInternals.ts"
 import { nodeClient } from "../../src/internal/redis/connections/clients.ts"
 import { Endpoint, type NodeClient } from "../../src/internal/redis/connections/Endpoint.ts"

@@ -1,7 +1,7 @@
 /** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 import { discover } from "../../src/internal/redis/topology/topology.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"

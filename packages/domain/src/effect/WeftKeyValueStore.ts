@@ -18,8 +18,8 @@ import * as Option from "effect/Option"
 import * as KeyValueStore from "effect/persistence/KeyValueStore"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../backend/StoreError.ts"
-import * as DMap from "../collections/map/DMap.ts"
-import { Store } from "../store/Store.ts"
+import * as DMap from "../data/collections/map/DMap.ts"
+import { Store } from "../stm/store/Store.ts"
 
 export interface Options {
   /** Name of the map that has the entries. Default `effect/key-values`. */

@@ -15,8 +15,8 @@ import { prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { arrivalPauses } from "../core/SystemKeys.ts"
 import { fromCounter, toCounter } from "../core/values/Value.ts"
-import { DirectWriter } from "../store/moves/DirectWriter.ts"
-import { retry, type TxView } from "../transaction/kernel/TxView.ts"
+import { DirectWriter } from "../stm/store/moves/DirectWriter.ts"
+import { retry, type TxView } from "../stm/kernel/TxView.ts"
 
 export const pauses = { start: arrivalPauses, end: prefixEnd(arrivalPauses) }
 

@@ -10,8 +10,8 @@ import * as Scope from "effect/Scope"
 import { isOutage } from "../backend/errors.ts"
 import { make as storeError, type StoreError, Unavailable } from "../backend/StoreError.ts"
 import { inBackground } from "../backend/time/timers.ts"
-import { Store } from "../store/Store.ts"
-import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import { Store } from "../stm/store/Store.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
 
 /** Returns the store of a partition, and the services of its Layer. */

@@ -15,8 +15,8 @@ import { OutageLog } from "../backend/OutageLog.ts"
 import { Outages } from "../backend/Outages.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import { inBackground } from "../backend/time/timers.ts"
-import { Store } from "../store/Store.ts"
-import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import { Store } from "../stm/store/Store.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import * as Markers from "./marker.ts"
 
 /** The stores of a set of partitions in this process. */

@@ -14,8 +14,8 @@ import * as Stream from "effect/Stream"
 import type { Frame } from "../admin/backup/backupFormat.ts"
 import { copyStore } from "../admin/backup/copyStore.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { SessionNames } from "../transaction/client/SessionNames.ts"
-import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import { SessionNames } from "../stm/client/SessionNames.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import * as ArrivalPause from "./ArrivalPause.ts"
 
 /** Returns an effect that waits until `count` fibers have run it. */

@@ -5,7 +5,7 @@
  *
  * `listen` waits until a stream of changes, messages or events has begun.
  */
-export { listen } from "../live/listen.ts"
+export { listen } from "../stm/waiting/listen.ts"
 export type {
   Added,
   Change,
@@ -20,4 +20,4 @@ export type {
   Unreadable,
   UnreadableEntry,
   Updated
-} from "../collections/base/Changes.ts"
+} from "../data/collections/base/Changes.ts"

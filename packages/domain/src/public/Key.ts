@@ -1,3 +1,3 @@
 /** What the keys of collections are made of, and how to select a range of them. */
-export { type Check, type Part, Stamp, StampSchema } from "../schema/Key.ts"
-export type { Bounds, Prefix, Range } from "../schema/KeyRange.ts"
+export { type Check, type Part, Stamp, StampSchema } from "../data/schema/Key.ts"
+export type { Bounds, Prefix, Range } from "../data/schema/KeyRange.ts"

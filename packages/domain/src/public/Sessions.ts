@@ -3,4 +3,4 @@
  * session ends after a lease, and other processes release what it held. Provide `Lease` to choose how long that takes,
  * and `Owner` to give the process a name.
  */
-export { Lease, Owner, SessionLost } from "../sessions/SessionEnd.ts"
+export { Lease, Owner, SessionLost } from "../data/sessions/SessionEnd.ts"

@@ -5,8 +5,8 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import * as Weft from "../../src/index.ts"
-import { fails, gives } from "../../testing/collections/migrationLaws.ts"
-import * as FarStore from "../../testing/FarStore.ts"
+import { fails, gives } from "../support/collections/migrationLaws.ts"
+import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 const { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DStruct, DTopic } = Weft

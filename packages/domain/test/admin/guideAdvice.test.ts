@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Schema } from "effect"
 import { DMap, Migrations, Store } from "../../src/index.ts"
-import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+import { fails, gives } from "../support/collections/migrationLaws.ts"
 
 type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
 

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Option, Schema, SchemaTransformation } from "effect"
 import { Catalog, DDoc, DJobs, DMap, DStruct, Migrations, Store } from "../../src/index.ts"
-import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+import { fails, gives } from "../support/collections/migrationLaws.ts"
 
 type Any = Schema.Codec<any, any>
 

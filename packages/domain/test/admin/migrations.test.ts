@@ -2,11 +2,11 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Option, Schema, SchemaGetter } from "effect"
 import { Catalog, DDoc, DMap, DQueue, Migrations, Store } from "../../src/index.ts"
-import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+import { fails, gives } from "../support/collections/migrationLaws.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
-import { drawAllowedChange } from "../../testing/schemas/changes.ts"
-import { exactText } from "../../testing/schemas/exactText.ts"
-import { build, drawStruct } from "../../testing/schemas/Plan.ts"
+import { drawAllowedChange } from "../support/schemas/changes.ts"
+import { exactText } from "../support/schemas/exactText.ts"
+import { build, drawStruct } from "../support/schemas/Plan.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
 const key = Schema.String

@@ -1,7 +1,7 @@
 /** The stored text of a cleanup action never changes, since files of all versions contain it. */
 import { assert, describe, it } from "vitest"
-import { Collection } from "../../src/collections/base/Collection.ts"
-import { QueueCells } from "../../src/collections/queue/QueueCells.ts"
+import { Collection } from "../../src/data/collections/base/Collection.ts"
+import { QueueCells } from "../../src/data/collections/queue/QueueCells.ts"
 import { encode, stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import { type Unlock, type CleanupAction, cleanupOf, cleanupValue } from "../../src/core/sessions/SessionCells.ts"
 import { Value } from "../../src/core/values/Value.ts"

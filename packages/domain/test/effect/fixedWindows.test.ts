@@ -10,10 +10,10 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
-import { Store } from "../../src/store/Store.ts"
-import * as FarStore from "../../testing/FarStore.ts"
+import { Store } from "../../src/stm/store/Store.ts"
+import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { farStore, openWatched } from "../transaction/verify/support/farStore.ts"
+import { farStore, openWatched } from "../stm/verify/support/farStore.ts"
 
 /** Returns a function that takes tokens from a window of a minute, and returns the count. */
 const takerOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number) {

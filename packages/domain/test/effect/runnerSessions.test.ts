@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Scope } from "effect"
 import * as ShardingConfig from "effect/cluster/ShardingConfig"
 import { RunnerSessions } from "../../src/effect/internal/RunnerSessions.ts"
-import { Store } from "../../src/store/Store.ts"
+import { Store } from "../../src/stm/store/Store.ts"
 
 it.effect("a runner whose session cannot be opened leaves nothing behind at each attempt", () =>
   Effect.gen(function* () {

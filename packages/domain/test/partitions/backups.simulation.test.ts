@@ -8,8 +8,8 @@ import type { ReadRequest } from "../../src/core/commits/Commit.ts"
 import * as InboxCells from "../../src/core/InboxCells.ts"
 import { Backend, DJobs, DMap, Partitions, Tx } from "../../src/index.ts"
 import { isFullScale } from "../../testing/scale.ts"
-import { Situations } from "../../testing/Situations.ts"
-import { until } from "../../testing/until.ts"
+import { Situations } from "../support/Situations.ts"
+import { until } from "../support/until.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const count = 3

@@ -2,7 +2,7 @@
 import { Context, Deferred, Effect, Layer, Schema, Stream } from "effect"
 import { Activity, Workflow, type WorkflowEngine } from "effect/workflow"
 import { describe, expect, expectTypeOf, it } from "vitest"
-import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
+import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { DCounter, DJobs, Partitions, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 

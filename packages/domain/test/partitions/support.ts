@@ -5,8 +5,8 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
-import { DirectWriter } from "../../src/store/moves/DirectWriter.ts"
-import * as FarStore from "../../testing/FarStore.ts"
+import { DirectWriter } from "../../src/stm/store/moves/DirectWriter.ts"
+import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 export class Servers {

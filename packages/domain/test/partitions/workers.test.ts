@@ -2,7 +2,7 @@
 import { assert, describe, it } from "vitest"
 import { Clock, Effect, Fiber, Layer, Schema } from "effect"
 import { DJobs, Store, Tx } from "../../src/index.ts"
-import { until } from "../../testing/until.ts"
+import { until } from "../support/until.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })

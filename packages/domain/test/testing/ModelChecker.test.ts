@@ -2,9 +2,9 @@
 import { assert, describe, it } from "vitest"
 import { Value } from "../../src/core/values/Value.ts"
 import { encodeString } from "../../src/core/values/ValueCodec.ts"
-import { retry } from "../../src/transaction/kernel/TxView.ts"
-import { check, type Model, render } from "../../testing/internal/ModelChecker.ts"
-import { markStale, canonicalText, applyRequest, ModelStore, runOperation } from "../../testing/internal/ModelStore.ts"
+import { retry } from "../../src/stm/kernel/TxView.ts"
+import { check, type Model, render } from "../support/internal/ModelChecker.ts"
+import { markStale, canonicalText, applyRequest, ModelStore, runOperation } from "../support/internal/ModelStore.ts"
 
 /** Two who each read a counter and write it back by one more, with or without looking again before they write. */
 interface Counting {

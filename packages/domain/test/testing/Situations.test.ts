@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { Situations } from "../../testing/Situations.ts"
+import { Situations } from "../support/Situations.ts"
 
 it("fixed seeds fail until each situation has come", () => {
   const situations = new Situations(["a join", "a gap"])

@@ -7,9 +7,9 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Value } from "../../src/core/values/Value.ts"
-import { Store } from "../../src/store/Store.ts"
-import type { TxView } from "../../src/transaction/kernel/TxView.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
+import { Store } from "../../src/stm/store/Store.ts"
+import type { TxView } from "../../src/stm/kernel/TxView.ts"
+import * as Operation from "../../src/stm/run/Operation.ts"
 
 const codec = Object.freeze({ codec: "test json" })
 const codecByte = 0x7e

@@ -5,7 +5,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import type { Store } from "../../src/store/Store.ts"
+import type { Store } from "../../src/stm/store/Store.ts"
 import type { Op } from "../History.ts"
 import * as Cells from "../internal/Cells.ts"
 import type { Context, Workload } from "./harness.ts"

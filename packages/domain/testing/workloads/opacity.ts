@@ -7,9 +7,9 @@
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import type { Store } from "../../src/store/Store.ts"
-import type { Transaction } from "../../src/transaction/kernel/Transaction.ts"
-import * as Tx from "../../src/transaction/Tx.ts"
+import type { Store } from "../../src/stm/store/Store.ts"
+import type { Transaction } from "../../src/stm/kernel/Transaction.ts"
+import * as Tx from "../../src/stm/Tx.ts"
 import { formatOp, type Op } from "../History.ts"
 import * as Cells from "../internal/Cells.ts"
 import {

@@ -23,7 +23,7 @@ import {
   snapshot,
   persistWork
 } from "../../testing/logStorage/support.ts"
-import { SeededRandom } from "../../testing/sim/Random.ts"
+import { SeededRandom } from "../support/sim/Random.ts"
 import { runNow, type Step } from "../support/script.ts"
 import { copyLog, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
 import { isFullScale } from "../support/scale.ts"

@@ -4,7 +4,7 @@ import type { PersistWork, Restored, SnapshotMeta } from "../../src/core/Types.t
 import type { Done, LogStorage, LogStorageError } from "../../src/LogStorage.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import { entry, hardState, snapshot, persistWork } from "../../testing/logStorage/support.ts"
-import type { SeededRandom } from "../../testing/sim/Random.ts"
+import type { SeededRandom } from "./sim/Random.ts"
 
 export type Step =
   | { readonly op: "persist"; readonly works: ReadonlyArray<PersistWork> }

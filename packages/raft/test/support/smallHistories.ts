@@ -10,7 +10,7 @@ import {
   type Operation,
   unknown
 } from "../../testing/Linearizability.ts"
-import type { SeededRandom } from "../../testing/sim/Random.ts"
+import type { SeededRandom } from "./sim/Random.ts"
 
 /** `[client, call, returned, input, output]`. Without the last two, the result is unknown. */
 export type Line<I, O> =

@@ -7,7 +7,7 @@ import { Raft } from "../../src/core/Raft.ts"
 import { Replica } from "../../src/core/clients/Replica.ts"
 import { Disk } from "../../src/driver/Disk.ts"
 import { Results } from "../../src/driver/Results.ts"
-import { simulate } from "../../testing/sim/Simulation.ts"
+import { simulate } from "../support/sim/Simulation.ts"
 
 /** Runs seeds with a replaced method until one fails. Returns the broken rule. */
 const caught = <T extends object>(

@@ -26,7 +26,7 @@ import {
   type SetOutput,
   type Value
 } from "../../testing/Linearizability.ts"
-import { SeededRandom } from "../../testing/sim/Random.ts"
+import { SeededRandom } from "../support/sim/Random.ts"
 import { exhaustive, type Lies, randomHistory, simulate } from "../support/smallHistories.ts"
 import { isFullScale } from "../support/scale.ts"
 

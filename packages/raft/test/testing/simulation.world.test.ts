@@ -1,15 +1,15 @@
 /** The simulation itself: event queue, randomness, network, disks, machine, options. Runs depend only on the seed. */
 import { assert, describe, it } from "@effect/vitest"
 import { Result } from "effect"
-import { DurableMirror, SimDisk } from "../../testing/sim/SimDisk.ts"
-import { encodeCommand, decodeAnswer, Machine } from "../../testing/sim/Machine.ts"
-import { EventQueue } from "../../testing/sim/EventQueue.ts"
-import { Network, type NetworkOptions } from "../../testing/sim/Network.ts"
-import { drawOptions } from "../../testing/sim/Options.ts"
-import { bridge, isolate, oneWay, ring, split } from "../../testing/sim/Partitions.ts"
-import { SeededRandom } from "../../testing/sim/Random.ts"
-import { simulate } from "../../testing/sim/Simulation.ts"
-import { Tally } from "../../testing/sim/Tally.ts"
+import { DurableMirror, SimDisk } from "../support/sim/SimDisk.ts"
+import { encodeCommand, decodeAnswer, Machine } from "../support/sim/Machine.ts"
+import { EventQueue } from "../support/sim/EventQueue.ts"
+import { Network, type NetworkOptions } from "../support/sim/Network.ts"
+import { drawOptions } from "../support/sim/Options.ts"
+import { bridge, isolate, oneWay, ring, split } from "../support/sim/Partitions.ts"
+import { SeededRandom } from "../support/sim/Random.ts"
+import { simulate } from "../support/sim/Simulation.ts"
+import { Tally } from "../support/sim/Tally.ts"
 
 const perfect: NetworkOptions = {
   delayMinMicros: 10,

@@ -17,7 +17,7 @@ import {
 } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { withLongLease } from "@weft/domain/testing/patience"
+import { withLongLease } from "@weft/domain/test/patience"
 import { valueTest } from "../../src/admin/valueTest.ts"
 import type { JobList, JobSearch } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"

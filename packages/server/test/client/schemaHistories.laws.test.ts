@@ -1,6 +1,6 @@
 import * as Effect from "effect/Effect"
 import { it } from "vitest"
-import { checkHistories } from "@weft/domain/testing/SchemaHistories"
+import { checkHistories } from "@weft/domain/test/SchemaHistories"
 import { openRemote } from "../support/connection.ts"
 
 let stores = 0

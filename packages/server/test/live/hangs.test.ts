@@ -2,7 +2,7 @@
 import { Clock, Duration, Effect, Exit, Latch, Logger, References, Schema, Scope } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, Tx } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as Collections from "../../src/Collections.ts"
 import { firstRestartMillis } from "../../src/serve/live/SharedQuery.ts"
 import { shutdownGraceMillis } from "../../src/serve/net/serveGroup.ts"

@@ -2,7 +2,7 @@
 import { Clock, Effect, Exit, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, DMap } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { run } from "../support/served.ts"

@@ -3,7 +3,7 @@ import { Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effe
 import { AtomRegistry } from "effect/reactivity"
 import { expect, it } from "vitest"
 import { DMap } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as Api from "../../src/Api.ts"
 import * as Atoms from "../../src/Atoms.ts"
 import * as Collections from "../../src/Collections.ts"

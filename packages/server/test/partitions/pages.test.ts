@@ -1,7 +1,7 @@
 /** Live queries and mutations in partitions, whose versions can't be compared. */
 import { Cause, Effect, Equal, Exit, Fiber, Stream } from "effect"
 import { describe, expect, it } from "vitest"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as Live from "../../src/Live.ts"
 import { login, reasonOf, sign } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"

@@ -1,6 +1,6 @@
 /** An ordinary page of `blog.ts`, over a real WebSocket. */
 import { Effect, Layer } from "effect"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import * as Api from "../../src/Api.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
 import * as Live from "../../src/Live.ts"

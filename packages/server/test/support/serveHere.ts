@@ -11,7 +11,7 @@ import * as References from "effect/References"
 import * as Command from "effect/cli/Command"
 import { expect } from "vitest"
 import { DCounter, Store } from "@weft/domain"
-import { until } from "@weft/domain/testing/until"
+import { until } from "@weft/domain/test/until"
 import { weft } from "../../src/cli/weft.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 

@@ -1,7 +1,7 @@
 /** The spaces of the suite of tuple spaces, for each set of limits that its tests use. */
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
-import { predicates, tuple } from "@weft/tuplespace/testing/tuples/suiteSpace"
-import type { Limits } from "@weft/tuplespace/testing/tuples/testHelpers"
+import { predicates, tuple } from "@weft/tuplespace/test/tuples/suiteSpace"
+import type { Limits } from "@weft/tuplespace/test/tuples/testHelpers"
 
 const allLimits: ReadonlyArray<Limits> = [
   {},

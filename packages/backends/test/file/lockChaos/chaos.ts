@@ -8,7 +8,7 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { Effect, Fiber } from "effect"
 import { Store } from "@weft/domain/Store"
-import * as LockChaos from "@weft/domain/testing/LockChaos"
+import * as LockChaos from "@weft/domain/test/LockChaos"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
 

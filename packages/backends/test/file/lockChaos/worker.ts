@@ -4,7 +4,7 @@
  */
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
-import * as LockChaos from "@weft/domain/testing/LockChaos"
+import * as LockChaos from "@weft/domain/test/LockChaos"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
 

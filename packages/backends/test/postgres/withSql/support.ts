@@ -7,7 +7,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import * as DMap from "@weft/domain/DMap"
 import type { Store, StoreOptions } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
-import { patientStore } from "@weft/domain/testing/patience"
+import { patientStore } from "@weft/domain/test/patience"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import type { PostgresServer } from "../../services/postgres.ts"
 

@@ -3,13 +3,13 @@
  * one `Layout` for each kind of collection.
  */
 import * as Schema from "effect/Schema"
-import type { Collection } from "../../collections/base/Collection.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
 import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
-import { scheduleEviction } from "../../due/scheduleEviction.ts"
-import type { KeySpan } from "../../store/scan.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { scheduleEviction } from "../../data/expiry/scheduleEviction.ts"
+import type { KeySpan } from "../../stm/store/scan.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /**
  * The content of one line. Its type follows from the collection's kind. If the layout has `pathOf`, the field `value` is

@@ -3,9 +3,9 @@
  * checks which collections can be exported or imported together.
  */
 import * as Schema from "effect/Schema"
-import type { Collection } from "../../collections/base/Collection.ts"
-import * as Description from "../../collections/base/Description.ts"
-import * as FastParser from "../../schema/fast/FastParser.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import * as Description from "../../data/collections/base/Description.ts"
+import * as FastParser from "../../data/schema/fast/FastParser.ts"
 import type { Layout, Line } from "./Layout.ts"
 import { layoutOf } from "./layouts.ts"
 

@@ -7,8 +7,8 @@ import * as Schema from "effect/Schema"
 import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
-import { type Cursor, cursorOf, cursorValue } from "../../collections/topic/Cursor.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import { type Cursor, cursorOf, cursorValue } from "../../data/collections/topic/Cursor.ts"
 import {
   expiryField,
   withLineExpiry,

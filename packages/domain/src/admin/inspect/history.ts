@@ -1,7 +1,7 @@
 /**
  * Reads the *history* of a store, for the web page and `weft problems`. Only an administrator may read it.
  *
- * Each process writes reports of its work to the store (`observe/Reporter.ts`). A *rollup* adds these *new reports* to
+ * Each process writes reports of its work to the store (`reports/Reporter.ts`). A *rollup* adds these *new reports* to
  * the history, and deletes them. The history has several *spans*, such as an hour or a day, and each span has *steps*
  * of equal length. A reader needs both the steps and the reports that no rollup has reached yet.
  */
@@ -11,7 +11,7 @@ import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/reports/ReportCells.ts"
 import { type Stats, fromValue, type Report } from "../../core/reports/Stats.ts"
-import { Store } from "../../store/Store.ts"
+import { Store } from "../../stm/store/Store.ts"
 
 export interface History {
   /** When the first step begins, by the store's clock. */

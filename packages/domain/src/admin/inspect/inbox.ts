@@ -9,9 +9,9 @@ import type { Entry, Range } from "../../core/commits/Commit.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { deleteRow, type Row, rowOf } from "../../jobs/inbox/rows.ts"
-import { Store } from "../../store/Store.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import { deleteRow, type Row, rowOf } from "../../work/jobs/inbox/rows.ts"
+import { Store } from "../../stm/store/Store.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
 

@@ -5,15 +5,15 @@
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { isExpiredNow } from "../../collections/base/Collection.ts"
+import { isExpiredNow } from "../../data/collections/base/Collection.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
 import { failureOf } from "../../core/values/ValueMetadata.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
-import { Store } from "../../store/Store.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import { inSmallSteps } from "../../stm/store/StepLimit.ts"
+import { Store } from "../../stm/store/Store.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 
 export interface Found {
   /** The version of the commit that has added it. */

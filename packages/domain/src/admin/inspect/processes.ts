@@ -4,15 +4,15 @@
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import * as modeOps from "../../coordination/internal/modeOps.ts"
+import * as modeOps from "../../data/coordination/internal/modeOps.ts"
 import { type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { treePrefix } from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
-import * as lockOps from "../../locks/internal/lockOps.ts"
-import { checkAction } from "../../sessions/cleanup.ts"
-import { Store } from "../../store/Store.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import * as lockOps from "../../data/locks/internal/lockOps.ts"
+import { checkAction } from "../../data/sessions/cleanup.ts"
+import { Store } from "../../stm/store/Store.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 
 export interface Process {
   readonly session: string

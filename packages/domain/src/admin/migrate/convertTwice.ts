@@ -3,9 +3,9 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
-import type { Codec } from "../../schema/Codec.ts"
-import type { Conversion } from "../../schema/CollectionValues.ts"
-import { isStoredAlike } from "../../schema/keptFields.ts"
+import type { Codec } from "../../data/schema/Codec.ts"
+import type { Conversion } from "../../data/schema/CollectionValues.ts"
+import { isStoredAlike } from "../../data/schema/keptFields.ts"
 
 /** Ends the wait for the next millisecond if a test has stopped the clock. */
 const maxClockReads = 200_000

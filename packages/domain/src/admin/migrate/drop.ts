@@ -11,8 +11,8 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { shared } from "../../core/SystemKeys.ts"
-import { retentionKey } from "../../jobs/stored/states/retention.ts"
-import { noteOwnDrop, raiseRevision } from "../../schema/revision.ts"
+import { retentionKey } from "../../work/jobs/stored/states/retention.ts"
+import { noteOwnDrop, raiseRevision } from "../../data/schema/revision.ts"
 import {
   keysBelow,
   noHistory,
@@ -20,14 +20,14 @@ import {
   readStored,
   schemasPrefix,
   writeHistory
-} from "../../schema/SchemaRecords.ts"
-import { keysOf } from "../../schema/valueCells.ts"
-import { type KeySpan } from "../../store/scan.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
-import { thenPause } from "../../store/thenPause.ts"
-import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+} from "../../data/schema/SchemaRecords.ts"
+import { keysOf } from "../../data/schema/valueCells.ts"
+import { type KeySpan } from "../../stm/store/scan.ts"
+import { inSmallSteps } from "../../stm/store/StepLimit.ts"
+import { thenPause } from "../../stm/store/thenPause.ts"
+import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 import { movedAway, refuseIfMoved } from "../move/refuseIfMoved.ts"
 
 /** How far `drop` is. */

@@ -2,11 +2,11 @@
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as InboxCells from "../../core/InboxCells.ts"
-import type { Inbox, Row } from "../../jobs/inbox/Inbox.ts"
-import { rowOf } from "../../jobs/inbox/rows.ts"
-import { schemasInUse } from "../../jobs/inbox/schemas.ts"
-import type { KnownSchemas } from "../../schema/SchemaRegistry.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import type { Inbox, Row } from "../../work/jobs/inbox/Inbox.ts"
+import { rowOf } from "../../work/jobs/inbox/rows.ts"
+import { schemasInUse } from "../../work/jobs/inbox/schemas.ts"
+import type { KnownSchemas } from "../../data/schema/SchemaRegistry.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 
 /**
  * Returns the first error and the first warning. A row that `toSql` made under an older Schema was valid then. So if it

@@ -1,12 +1,12 @@
 /** Compares one collection with its store, for `Migrations.check` and `layerCheck`: its Schemas, entries and indexes. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
-import * as Description from "../../collections/base/Description.ts"
-import type { IndexProblem } from "../../collections/map/indexProblems.ts"
-import type { Verification } from "../../collections/map/indexVerification.ts"
-import { catchUpOf } from "../../jobs/inbox/handles.ts"
-import type { Findings } from "../../schema/SchemaRegistry.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import * as Description from "../../data/collections/base/Description.ts"
+import type { IndexProblem } from "../../data/collections/map/indexProblems.ts"
+import type { Verification } from "../../data/collections/map/indexVerification.ts"
+import { catchUpOf } from "../../work/jobs/inbox/handles.ts"
+import type { Findings } from "../../data/schema/SchemaRegistry.ts"
 import { inboxMismatches } from "./inboxMismatches.ts"
 import { unreadableEntries } from "./unreadableEntries.ts"
 

@@ -2,11 +2,11 @@
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Collection, Removal } from "../../collections/base/Collection.ts"
+import type { Collection, Removal } from "../../data/collections/base/Collection.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { tryRead } from "../../schema/CollectionValues.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { tryRead } from "../../data/schema/CollectionValues.ts"
+import { inSmallSteps } from "../../stm/store/StepLimit.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** Most items that one transaction reads. */
 const itemsPerStep = 256

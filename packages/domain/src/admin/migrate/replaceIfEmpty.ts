@@ -8,14 +8,14 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
-import { noteOwnDrop } from "../../schema/revision.ts"
-import { keysOf } from "../../schema/valueCells.ts"
-import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import { noteOwnDrop } from "../../data/schema/revision.ts"
+import { keysOf } from "../../data/schema/valueCells.ts"
+import type { StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 
 /** With more cells that are no values, such as used ids of jobs, one transaction can't prove that there is no value. */
 const maxOtherCells = 10_000

@@ -8,10 +8,10 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
-import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { readPage, type ValuePlaces } from "../../data/schema/valueCells.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
 export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>

@@ -16,14 +16,14 @@ import { invalidInput, unavailable } from "../../backend/errors.ts"
 import { ReadCacheBytes } from "../../backend/ReadCache.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import { DirectWriter, withRetries } from "../../store/moves/DirectWriter.ts"
-import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
+import { DirectWriter, withRetries } from "../../stm/store/moves/DirectWriter.ts"
+import { onlyOutside } from "../../stm/run/onlyOutside.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
 import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
-export { Places } from "../../store/moves/Places.ts"
+export { Places } from "../../stm/store/moves/Places.ts"
 
 /** How far a move has come. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
 export interface Progress {

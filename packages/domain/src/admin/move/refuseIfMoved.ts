@@ -6,7 +6,7 @@
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
+import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 
 /** Fails if the store has left the address at which this process, or its server, has opened it. Costs one read. */
 export const refuseIfMoved = <Id>(store: StoreKey<Id>): Effect.Effect<void, StoreError, Id> =>

@@ -18,11 +18,11 @@ import { jsonOf } from "../../core/values/JsonValue.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { codecBytes, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
-import { JobCells, marker } from "../../jobs/stored/JobCells.ts"
-import { Codec } from "../../schema/Codec.ts"
-import { restoreSchema } from "../../schema/restoreSchema.ts"
-import { type Description, recordKey, schemasPrefix } from "../../schema/SchemaRecords.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { JobCells, marker } from "../../work/jobs/stored/JobCells.ts"
+import { Codec } from "../../data/schema/Codec.ts"
+import { restoreSchema } from "../../data/schema/restoreSchema.ts"
+import { type Description, recordKey, schemasPrefix } from "../../data/schema/SchemaRecords.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** The cells of a store. */
 export interface Cells extends Pick<TxView, "get" | "set" | "add" | "delete"> {

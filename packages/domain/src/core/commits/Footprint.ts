@@ -2,7 +2,7 @@
  * The keys and ranges that a transaction reads or writes, and tests whether writes overlap them.
  *
  * A transaction that has lost many conflicts stores its read set. Other processes then delay writes that overlap it, so
- * that the transaction gets through (`transaction/contention/SharedPriority.ts`). To keep that cell small, a long list
+ * that the transaction gets through (`stm/contention/SharedPriority.ts`). To keep that cell small, a long list
  * is *widened*: one range for a whole collection replaces the keys in it.
  */
 import type { Write } from "./Commit.ts"

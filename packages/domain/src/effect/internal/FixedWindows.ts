@@ -11,16 +11,21 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
-import { type Counter, CounterCells, maxKnownCounters, type Period } from "../../collections/counters/CounterCells.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import {
+  type Counter,
+  CounterCells,
+  maxKnownCounters,
+  type Period
+} from "../../data/collections/counters/CounterCells.ts"
 import { isOpen, type Step, takeFromWindow, type Window, type WindowRequest } from "../../core/effect/rateLimits.ts"
 import { fromCounter, type Value } from "../../core/values/Value.ts"
-import { nowMillisAfter } from "../../due/FutureTimes.ts"
-import { KeyOf } from "../../schema/Key.ts"
-import { Store } from "../../store/Store.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { assume } from "../../transaction/reads/guesses.ts"
-import { withVersion } from "../../transaction/run/withVersion.ts"
+import { nowMillisAfter } from "../../data/expiry/FutureTimes.ts"
+import { KeyOf } from "../../data/schema/Key.ts"
+import { Store } from "../../stm/store/Store.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { assume } from "../../stm/reads/guesses.ts"
+import { withVersion } from "../../stm/run/withVersion.ts"
 
 interface StoredWindow extends Period {
   /** When the window was written, by the fastest clock that has used this limit. */

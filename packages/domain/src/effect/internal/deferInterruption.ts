@@ -6,7 +6,7 @@
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import type * as Scope from "effect/Scope"
-import { interceptInterruptions } from "../../interop/fibers.ts"
+import { interceptInterruptions } from "../../stm/interop/fibers.ts"
 
 /** Holds back an interruption of the calling fiber until the scope closes, but at most for `graceMillis`. */
 export const deferInterruption = Effect.fnUntraced(function* (

@@ -1,11 +1,11 @@
 /** Makes functions that read many entries, or many ranges, of a map in one round trip. `Mailbox.ts` uses them. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import * as Description from "../../collections/base/Description.ts"
-import type { DMap } from "../../collections/map/DMap.ts"
-import { KeyOf } from "../../schema/Key.ts"
-import { type Range, rangeOf } from "../../schema/KeyRange.ts"
-import type { Store } from "../../store/Store.ts"
+import * as Description from "../../data/collections/base/Description.ts"
+import type { DMap } from "../../data/collections/map/DMap.ts"
+import { KeyOf } from "../../data/schema/Key.ts"
+import { type Range, rangeOf } from "../../data/schema/KeyRange.ts"
+import type { Store } from "../../stm/store/Store.ts"
 
 type Read<A> = Effect.Effect<ReadonlyArray<A>, StoreError, Store>
 

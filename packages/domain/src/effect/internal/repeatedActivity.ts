@@ -10,8 +10,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { Journal } from "../../core/commits/Journal.ts"
-import { isBailout } from "../../transaction/kernel/bailouts.ts"
-import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import { isBailout } from "../../stm/kernel/bailouts.ts"
+import { attemptOf } from "../../stm/run/runTransaction.ts"
 
 /** The journal of the handler, and the last repeat that has found no writes in it. */
 const Tries = Context.Service<{ readonly journal: Journal; allowed?: Schedule.Metadata }>(

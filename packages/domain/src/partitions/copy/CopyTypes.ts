@@ -1,11 +1,11 @@
 /** The options and the result of `copyFrom` in `Partitions.ts`. */
 import type * as Effect from "effect/Effect"
-import type { PartitionKey } from "../../collections/base/Placement.ts"
-import type { ByKey } from "../../collections/DCounter.ts"
-import type { DList } from "../../collections/DList.ts"
-import type { DSet } from "../../collections/DSet.ts"
-import type { DMap } from "../../collections/map/DMap.ts"
-import type { DQueue } from "../../collections/queue/DQueue.ts"
+import type { PartitionKey } from "../../data/collections/base/Placement.ts"
+import type { ByKey } from "../../data/collections/DCounter.ts"
+import type { DList } from "../../data/collections/DList.ts"
+import type { DSet } from "../../data/collections/DSet.ts"
+import type { DMap } from "../../data/collections/map/DMap.ts"
+import type { DQueue } from "../../data/collections/queue/DQueue.ts"
 
 export type Collections = ReadonlyArray<{ readonly name: string }>
 

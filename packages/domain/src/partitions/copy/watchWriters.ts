@@ -9,8 +9,8 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { shared } from "../../core/SystemKeys.ts"
-import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
 import { runIn } from "../marker.ts"
 
 const stopped = (why: string): StoreError =>

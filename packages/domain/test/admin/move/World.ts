@@ -3,7 +3,7 @@ import { Deferred, Effect, Fiber, Latch, Layer, References, type Scope, Stream }
 import { allKeys } from "../../../src/admin/backup/copyStore.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Backend, Move, Sessions, Store } from "../../../src/index.ts"
-import * as FarStore from "../../../testing/FarStore.ts"
+import * as FarStore from "../../support/FarStore.ts"
 import type { Faults } from "../../../testing/FaultyBackend.ts"
 import { Sim } from "../../../testing/Sim.ts"
 

@@ -24,10 +24,10 @@ import {
   type Move,
   Store
 } from "../../../src/index.ts"
-import * as Sessions from "../../../src/sessions/Sessions.ts"
-import { DirectWriter } from "../../../src/store/moves/DirectWriter.ts"
-import { forwarding } from "../../../src/store/moves/Forwarding.ts"
-import { Places } from "../../../src/store/moves/Places.ts"
+import * as Sessions from "../../../src/data/sessions/Sessions.ts"
+import { DirectWriter } from "../../../src/stm/store/moves/DirectWriter.ts"
+import { forwarding } from "../../../src/stm/store/moves/Forwarding.ts"
+import { Places } from "../../../src/stm/store/moves/Places.ts"
 import { Link, makePlace, type Service, simulate, World } from "./World.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })

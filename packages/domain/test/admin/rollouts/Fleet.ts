@@ -4,7 +4,7 @@ import { Array as Arr, Duration, Effect, Exit, Latch, Layer, Option, Scope } fro
 import { limitExceeded } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Migrations, type Store } from "../../../src/index.ts"
-import * as FarStore from "../../../testing/FarStore.ts"
+import * as FarStore from "../../support/FarStore.ts"
 import type { Prng } from "../../../testing/Prng.ts"
 import { emailOf, keysIn, type Release, teams, unindexed, userOf, usersOf } from "./Release.ts"
 

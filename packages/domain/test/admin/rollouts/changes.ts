@@ -2,7 +2,7 @@
 import assert from "node:assert/strict"
 import { Effect } from "effect"
 import { Migrations, Tx } from "../../../src/index.ts"
-import { Situations } from "../../../testing/Situations.ts"
+import { Situations } from "../../support/Situations.ts"
 import { type Fleet, layerCheck, type Process, type Step } from "./Fleet.ts"
 import { type Release, type User, userOf } from "./Release.ts"
 

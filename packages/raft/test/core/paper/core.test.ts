@@ -6,7 +6,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { MalformedBytes, Reader, Writer } from "../../../src/core/encoding/Bytes.ts"
 import { decodeMessage, encodeMessage, encodeMessageParts } from "../../../src/core/encoding/Codec.ts"
 import { readEntry, writeEntry } from "../../../src/core/encoding/EntryCodec.ts"
-import { bytesOf, roundTrip, roundTripMeta } from "../../../testing/sim/roundTrip.ts"
+import { bytesOf, roundTrip, roundTripMeta } from "../../support/sim/roundTrip.ts"
 import {
   Configurations,
   decodeConfiguration,

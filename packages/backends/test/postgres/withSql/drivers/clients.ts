@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { Pool } from "pg"
 import type { SqlCall } from "@weft/domain/DJobs"
-import { patientMillis } from "@weft/domain/testing/patience"
+import { patientMillis } from "@weft/domain/test/patience"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
 export interface Client<T = any> {

@@ -1,0 +1,264 @@
+/**
+ * `DCounter`: a whole number in a store that many transactions can add to without conflicts. `byKey` makes one for each
+ * key.
+ *
+ * Conflicts: `add`, `increment` and `decrement` read nothing, so they never conflict with each other. They do conflict
+ * with transactions that read the counter. Cost: one cell. A result outside the safe integers fails with
+ * `InvalidInput`.
+ */
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import type { Hint } from "../../backend/input/hints.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { fromCounter } from "../../core/values/Value.ts"
+import { type Check, KeyOf } from "../schema/Key.ts"
+import type { Store } from "../../stm/store/Store.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import * as Changes from "./base/Changes.ts"
+import { Collection } from "./base/Collection.ts"
+import { withDescription } from "./base/Description.ts"
+import { checkFeatures } from "./base/features.ts"
+import { type PartitionBy, Placement } from "./base/Placement.ts"
+import { CounterCells } from "./counters/CounterCells.ts"
+import { checkInteger, CountersImpl } from "./counters/CountersImpl.ts"
+import type { ByKey } from "./counters/CounterTypes.ts"
+
+export type { ByKey } from "./counters/CounterTypes.ts"
+
+/**
+ * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A number or a result
+ *   that is no safe integer is `InvalidInput`.
+ */
+export interface DCounter<out R = Store> {
+  readonly name: string
+  /**
+   * Returns the number. 0 if it was never set.
+   *
+   * - Conflicts: writers of the counter.
+   * - Cost: 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const revenue = DCounter.make("revenue")
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* revenue.add(250)
+   *   console.log(yield* revenue.get) // => 250
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly get: Effect.Effect<number, StoreError, R>
+  /**
+   * Adds `delta`. If you interrupt it, for example by `Effect.timeout`, it may or may not have counted. For a time
+   * limit, use `Tx.transactWith({ timeout })`, which never interrupts a commit in flight.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const revenue = DCounter.make("revenue")
+   *
+   * const program = Effect.gen(function* () {
+   *   // Additions don't conflict with each other.
+   *   yield* Effect.forEach([250, 100, -50], (cents) => revenue.add(cents), { concurrency: "unbounded" })
+   *   console.log(yield* revenue.get) // => 300
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly add: (delta: number) => Effect.Effect<void, StoreError, R>
+  /**
+   * Adds 1, as `add` does.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
+   */
+  readonly increment: Effect.Effect<void, StoreError, R>
+  /**
+   * Subtracts 1, as `add` does. The number may become negative.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
+   */
+  readonly decrement: Effect.Effect<void, StoreError, R>
+  /**
+   * Adds `delta` and returns the new number. If interrupted, it may or may not have counted.
+   *
+   * - Conflicts: writers of the counter.
+   * - Cost: 1 read, 1 write.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DCounter, DMap, Store, Tx } from "@weft/domain"
+   *
+   * const lastNumber = DCounter.make("last invoice number")
+   * const invoices = DMap.make("invoices", { key: Schema.Int, value: Schema.String })
+   *
+   * // A transaction that fails uses up no number, so the numbers have no gaps.
+   * const bill = Tx.fn("bill")(function* (customer: string) {
+   *   yield* invoices.set(yield* lastNumber.addAndGet(1), customer)
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* bill("ada")
+   *   yield* bill("bob")
+   *   console.log(yield* invoices.entries()) // => [ [ 1, 'ada' ], [ 2, 'bob' ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly addAndGet: (delta: number) => Effect.Effect<number, StoreError, R>
+  /**
+   * Sets the number.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write.
+   */
+  readonly set: (value: number) => Effect.Effect<void, StoreError, R>
+  /**
+   * Sets the number to 0.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write.
+   */
+  readonly reset: Effect.Effect<void, StoreError, R>
+  /**
+   * Streams every change in commit order.
+   *
+   * - Conflicts: none. It can't run inside a transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
+  readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, number>, StoreError, R>
+}
+
+/**
+ * Makes a counter called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const visits = DCounter.make("visits")
+ *
+ * const program = Effect.gen(function* () {
+ *   console.log(yield* visits.get) // => 0
+ *   yield* visits.increment
+ *   console.log(yield* visits.get) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const make = <Id = Store>(
+  name: string,
+  options?: Hint<"For a key or timeToLive, use DCounter.byKey"> & { readonly store?: StoreKey<Id> | undefined }
+): DCounter<Id> => {
+  checkFeatures("DCounter.make", options, [])
+  const store = options?.store
+  const base = new Collection<number>({ name, kind: "DCounter", store })
+  return withDescription(new Impl(base), { kind: "DCounter", base, store })
+}
+
+/**
+ * Makes counters called `name`, one for each key. Nothing is read or written until their first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const failedLogins = DCounter.byKey("failed logins", { key: Schema.String, timeToLive: "15 minutes" })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* failedLogins.add("ada", 1)
+ *   console.log(yield* failedLogins.addAndGet("ada", 1)) // => 2
+ *   console.log(yield* failedLogins.get("bob")) // => 0
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const byKey = <KS extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: {
+    readonly key: KS & Check<KS>
+    /** How long a counter lives after its first addition. That addition can override it. Default: forever. */
+    readonly timeToLive?: Duration.Input | undefined
+    /** Says in which of the `Partitions` a counter lives, as for `DMap.make`. A single store ignores it. */
+    readonly partitionBy?: PartitionBy<KS["Type"]> | undefined
+    readonly store?: StoreKey<Id> | undefined
+  }
+): ByKey<KS["Type"], Id> => {
+  checkFeatures("DCounter.byKey", options, ["partitionBy", "timeToLive"])
+  const { store, timeToLive } = options
+  const key = new KeyOf<KS["Type"]>(options.key, `counters ${JSON.stringify(name)}`)
+  const cells = new CounterCells({ name, key, store, timeToLive })
+  const placement = new Placement(key, options.partitionBy)
+  const description = { kind: "DCounterByKey", base: cells.base, store, key: options.key, counterCells: cells } as const
+  return withDescription(new CountersImpl(cells, key, placement), { ...description, placement })
+}
+
+class Impl implements DCounter<any> {
+  readonly name: string
+  readonly #base: Collection<number>
+
+  constructor(base: Collection<number>) {
+    this.name = base.name
+    this.#base = base
+  }
+
+  get get() {
+    return this.#base.checkedOperation("get", (tx) => tx.counter(this.#base.items))
+  }
+
+  readonly add = (delta: number) =>
+    this.#base.operation("add", (tx) => {
+      this.#base.values.registerSchema(tx)
+      tx.add(this.#base.items, checkInteger(this.name, delta))
+    })
+
+  get increment() {
+    return this.add(1)
+  }
+
+  get decrement() {
+    return this.add(-1)
+  }
+
+  readonly addAndGet = (delta: number) =>
+    this.#base.operation("addAndGet", (tx) => {
+      this.#base.values.registerSchema(tx)
+      const sum = checkInteger(this.name, tx.counter(this.#base.items) + checkInteger(this.name, delta))
+      tx.set(this.#base.items, fromCounter(sum))
+      return sum
+    })
+
+  readonly set = (value: number) =>
+    this.#base.operation("set", (tx) => {
+      this.#base.values.registerSchema(tx)
+      tx.set(this.#base.items, fromCounter(checkInteger(this.name, value)))
+    })
+
+  get reset() {
+    return this.#base.operation("reset", (tx) => tx.delete(this.#base.items))
+  }
+
+  readonly changes = (options?: Changes.Options) => Changes.counter(this.#base, options)
+}

@@ -1,0 +1,288 @@
+/**
+ * `DRef`: one value in a store. Until it is first set, it has its initial value, which is not stored.
+ *
+ * Conflicts: `set` reads nothing, so two `set`s never conflict and the later one wins. `update` and similar methods
+ * read the value, so they conflict with other writers. It uses one key of the store.
+ */
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import type { Hint, SchemaHint } from "../../backend/input/hints.ts"
+import { wholeNumber } from "../../backend/input/numbers.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { withExpiry } from "../../core/values/ValueMetadata.ts"
+import { eviction } from "../expiry/reminders.ts"
+import { scheduleEviction } from "../expiry/scheduleEviction.ts"
+import { newerReads } from "../schema/newerValues.ts"
+import type { Migration } from "../schema/SchemaRegistry.ts"
+import type { Store } from "../../stm/store/Store.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { committedVersion, hasVersion } from "../../stm/run/ownWrites.ts"
+import * as Changes from "./base/Changes.ts"
+import { codecOf, Collection, type SetOptions } from "./base/Collection.ts"
+import { withDescription } from "./base/Description.ts"
+import { checkFeatures } from "./base/features.ts"
+import { evictCell } from "./base/Items.ts"
+
+export type { SetOptions } from "./base/Collection.ts"
+export { migration, type Migration } from "../schema/SchemaRegistry.ts"
+
+/**
+ * One value in a store. Each method is a transaction, or joins the one that it runs in.
+ *
+ * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
+ * reports the outcome. For the same reason an interrupted `getAndSet` can lose the old value. To give each item to one
+ * worker, use a `DQueue`.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise.
+ */
+export interface DRef<in out A, out R = Store> {
+  readonly name: string
+  /**
+   * Returns the value, or the initial value if none is set or it has expired.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read.
+   */
+  readonly get: Effect.Effect<A, StoreError, R>
+  /**
+   * Returns the value and the version of its commit. The version is 0 for the initial value.
+   *
+   * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read.
+   */
+  readonly getVersioned: Effect.Effect<{ readonly value: A; readonly version: Version }, StoreError, R>
+  /** Sets the value. */
+  readonly set: {
+    /**
+     * Sets the value.
+     *
+     * - Conflicts: none, the later commit wins.
+     * - Cost: 1 write, and no read.
+     */
+    (value: A, options?: SetOptions): Effect.Effect<void, StoreError, R>
+    /** This overload is for `Effect.forEach(values, ref.set)`, which passes an index as the second argument. */
+    (value: A): Effect.Effect<void, StoreError, R>
+  }
+  /**
+   * Sets the value and returns the previous one.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
+  readonly getAndSet: (value: A, options?: SetOptions) => Effect.Effect<A, StoreError, R>
+  /**
+   * Replaces the value by `f(value)`. It expires when the old one would have.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
+  readonly update: (f: (value: A) => A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Like `update`, and returns the new value.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
+  readonly updateAndGet: (f: (value: A) => A) => Effect.Effect<A, StoreError, R>
+  /**
+   * Like `update`, and returns the previous value.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
+  readonly getAndUpdate: (f: (value: A) => A) => Effect.Effect<A, StoreError, R>
+  /**
+   * Calls `f` with the value. `f` returns a pair `[result, next]`: the ref is set to `next`, and `result` is returned.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
+  readonly modify: <B>(f: (value: A) => readonly [result: B, next: A]) => Effect.Effect<B, StoreError, R>
+  /**
+   * Sets the value only if its version is `expected`, and returns whether it was set. Pass `"empty"` or 0 to expect
+   * that the ref has its initial value. Like `update`, it keeps the expiry time, unless `options` has a time to live.
+   * If the same transaction has written the ref before, the old version no longer matches.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, at most 1 write.
+   */
+  readonly compareAndSet: (
+    expected: Version | "empty",
+    value: A,
+    options?: SetOptions
+  ) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Restores the initial value.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write, and no read.
+   */
+  readonly reset: Effect.Effect<void, StoreError, R>
+  /**
+   * Streams every change in commit order. `Deleted` means a reset.
+   *
+   * - Conflicts: none. It can't run inside a transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
+  readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, A>, StoreError, R>
+}
+
+export interface MakeOptions<S extends Schema.Constraint, Id> {
+  /** The Schema of the value. */
+  readonly value: S & SchemaHint
+  readonly initial: S["Type"]
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long a value lives after it was set. Then the ref has its initial value again. A `set` can override this.
+   * Updates do not extend it. A change of this option applies from the next `set` on.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+/**
+ * Makes a ref called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DRef, Store } from "@weft/domain"
+ *
+ * const Settings = Schema.Struct({ isOpen: Schema.Boolean })
+ * const settings = DRef.make("settings", { value: Settings, initial: { isOpen: true } })
+ *
+ * const program = Effect.gen(function* () {
+ *   console.log(yield* settings.get) // => { isOpen: true }
+ *   yield* settings.set({ isOpen: false })
+ *   console.log(yield* settings.get) // => { isOpen: false }
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const make = <S extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: Hint<"For fields, use DStruct.make. For a key, use DMap.make"> & MakeOptions<S, Id>
+): DRef<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DRef.make", options, ["migrations", "timeToLive"])
+  const { initial, store, value } = options
+  const base: Collection<S["Type"]> = new Collection(
+    { ...options, name, kind: "DRef", value: codecOf(value) },
+    {
+      evict: eviction(() => base.operation("evict", (tx) => evictCell(tx, base.items))),
+      removeExpired: (tx, items) => items.forEach(({ key }) => tx.delete(key))
+    }
+  )
+  return withDescription(new Impl<S["Type"]>(base, initial), { kind: "DRef", base, store, value })
+}
+
+class Impl<A> implements DRef<A, any> {
+  readonly name: string
+  readonly #base: Collection<A>
+  readonly #initial: A
+  readonly get: Effect.Effect<A, StoreError, any>
+
+  constructor(base: Collection<A>, initial: A) {
+    this.name = base.name
+    this.#base = base
+    this.#initial = initial
+    this.get = base.operation("get", (tx) => this.#read(tx))
+  }
+
+  #liveValue(tx: TxView): Value | undefined {
+    return this.#base.getLive(tx, this.#base.items)
+  }
+
+  #read(tx: TxView, value = this.#liveValue(tx)): A {
+    const { items } = this.#base
+    return value === undefined
+      ? this.#base.values.copyInitial(this.#initial, items)
+      : this.#base.values.decode(tx, value, items)
+  }
+
+  /**
+   * Writes the value. An update passes the value that it replaces as `before`, so that the expiry time stays. A plain
+   * `set` passes none.
+   */
+  #write(tx: TxView, value: A, options?: SetOptions, before?: Value): void {
+    const { items } = this.#base
+    const encoded = this.#base.values.encode(tx, value, items)
+    const expiry = this.#base.expiryAfterUpdate(tx, before, options?.timeToLive)
+    if (expiry === undefined) return tx.set(items, encoded)
+    tx.set(items, withExpiry(encoded, expiry))
+    scheduleEviction(tx, this.#base.expiring!, expiry, "ownWrite")
+  }
+
+  get getVersioned() {
+    return this.#base.operation("getVersioned", (tx) => {
+      const live = this.#liveValue(tx)
+      const version = live === undefined ? 0 : committedVersion(tx, this.name, this.#base.items)
+      return { value: this.#read(tx, live), version }
+    })
+  }
+
+  readonly set = (value: A, options?: SetOptions) =>
+    this.#base.operation("set", (tx) => this.#write(tx, value, options))
+
+  #update<B>(label: string, f: (value: A) => readonly [B, A]): Effect.Effect<B, StoreError, any> {
+    return this.#base.operation(label, (tx) => {
+      const live = this.#liveValue(tx)
+      const before = this.#read(tx, live)
+      const [result, next] = this.#base.values.callOnce(f, before)
+      this.#write(tx, next, undefined, live)
+      return result
+    })
+  }
+
+  readonly getAndSet = (value: A, options?: SetOptions) =>
+    this.#base.operation("getAndSet", (tx) => {
+      const before = this.#read(tx)
+      this.#write(tx, value, options)
+      return before
+    })
+
+  readonly update = (f: (value: A) => A) => this.#update<void>("update", (before) => [undefined, f(before)])
+
+  readonly updateAndGet = (f: (value: A) => A) =>
+    this.#update("updateAndGet", (before) => {
+      const next = f(before)
+      return [next, next]
+    })
+
+  readonly getAndUpdate = (f: (value: A) => A) => this.#update("getAndUpdate", (before) => [before, f(before)])
+
+  readonly modify = <B>(f: (value: A) => readonly [B, A]) => this.#update("modify", f)
+
+  readonly compareAndSet = (expected: Version | "empty", value: A, options?: SetOptions) =>
+    this.#base.operation("compareAndSet", (tx) => {
+      if (expected !== "empty") wholeNumber("The expected version", expected)
+      const { items } = this.#base
+      const current = this.#liveValue(tx)
+      const isExpected =
+        expected === "empty" || expected === 0
+          ? current === undefined
+          : current !== undefined && hasVersion(tx, items, expected)
+      if (!isExpected) return false
+      // Unlike a plain `set`, this counts as an update. So it must fail if a newer release has stored fields in the
+      // current value that this process would drop.
+      if (current !== undefined) this.#base.values.beginUpdate(tx, current, items)
+      this.#write(tx, value, options, current)
+      return true
+    })
+
+  get reset() {
+    return this.#base.operation("reset", (tx) => {
+      newerReads.noteRemoval(tx, this.#base.items)
+      tx.delete(this.#base.items)
+    })
+  }
+
+  readonly changes = (options?: Changes.Options) => Changes.cell(this.#base, options)
+}

@@ -1,0 +1,216 @@
+/**
+ * Keeps a local copy of something read from a store, and updates it when the store changes. The copy is available as a
+ * `SubscriptionRef`.
+ *
+ * Outside a transaction, `View.current` reads the copy from memory. It may be slightly out of date, but never by more
+ * than `maxAge`. Inside a transaction, `view.get` also reads from memory, but the commit validates it. If the copy was
+ * out of date, the transaction runs again and reads from the store.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
+import * as SubscriptionRef from "effect/SubscriptionRef"
+import { invalidInput, isStoreFailure } from "../../backend/errors.ts"
+import { millisOption } from "../../backend/input/durations.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell } from "../../core/commits/Commit.ts"
+import type { RangeRead } from "../../core/commits/Journal.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { deepFreeze } from "../../core/values/Sharing.ts"
+import { partialReaders } from "../schema/newerValues.ts"
+import { hasExpiredReads } from "../../stm/store/expiredReads.ts"
+import { noteLiveRead } from "../../stm/store/liveReads.ts"
+import { Store } from "../../stm/store/Store.ts"
+import { engineIn } from "../../stm/engine/Engine.ts"
+import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { Attempt } from "../../stm/kernel/Attempt.ts"
+import { mayGuess } from "../../stm/reads/guesses.ts"
+import { attemptOf, inAttempt } from "../../stm/run/currentAttempt.ts"
+import { despiteOutages } from "../../stm/run/patiently.ts"
+import { transact } from "../../stm/run/runTransaction.ts"
+import { CopyAge } from "../../stm/live/CopyAge.ts"
+import { isCurrent, type QueryResult, runQuery, untilOutdated } from "../../stm/live/liveQuery.ts"
+
+const defaultMaxAgeMillis = 10_000
+
+/** The value of a view and its version. */
+export interface Viewed<A> {
+  readonly value: A
+  /** The version of the store that `value` was read at. */
+  readonly version: Version
+  /** Set while the view can't read the store. `value` is then the last one that it could read, and may be outdated. */
+  readonly error?: StoreError | undefined
+}
+
+/** A view's value and what it was computed from. */
+interface ComputedView<A> extends QueryResult<A> {
+  readonly cells: ReadonlyArray<{ readonly key: Key; readonly cell: Cell | undefined }>
+  readonly ranges: ReadonlyArray<RangeRead>
+  /** When something that was read expires, in milliseconds since 1970. The value must be computed again then. */
+  readonly untilMillis: number
+}
+
+/**
+ * A local copy that follows the store in which it was made, wherever it is used.
+ *
+ * - Errors: those of the effect that it was made of.
+ */
+export interface View<in out A, out R = Store> {
+  /** The latest known value, and all later ones. */
+  readonly ref: SubscriptionRef.SubscriptionRef<Viewed<A>>
+  /**
+   * Returns the value. Inside a transaction the commit validates it. Outside, this is a transaction of its own.
+   *
+   * - Conflicts: writers of what that effect reads.
+   * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
+   */
+  readonly get: Effect.Effect<A, StoreError, R>
+  /**
+   * What `View.current` runs.
+   *
+   * - Conflicts: none.
+   * - Cost: as `View.current`.
+   */
+  readonly "~current": Effect.Effect<A, StoreError>
+}
+
+/**
+ * Returns the latest known value from memory. The value was current at most `maxAge` ago.
+ *
+ * - Errors: the error of the view's effect, while that fails for a lasting reason, such as `Undecodable` or `Denied`.
+ *   `Unavailable` if the store has not answered for `maxAge`, or the view can't keep up with its changes.
+ * - Conflicts: none.
+ * - Cost: no round trip. While the view is in use, it compares what it has read with the store twice in `maxAge`, in
+ *   the background. After a longer pause, the first reader waits for that.
+ */
+export const current = <A>(view: View<A, unknown>): Effect.Effect<A, StoreError> => view["~current"]
+
+/** The error for the readers of a view whose effect has failed, or has thrown an exception. */
+const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
+  Option.getOrElse(Cause.findErrorOption(cause), () =>
+    invalidInput(
+      `The effect of a view has thrown ${String(Cause.squash(cause))}. The view is outdated until it succeeds`
+    )
+  )
+
+/**
+ * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
+ * Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, tells its readers, and
+ * tries again every second.
+ *
+ * - Conflicts: none, it only reads.
+ * - Cost: runs `read` now, and again after each change of what it has read. For a large map, `follow` is cheaper.
+ */
+export const make = <A, R, Id = Store>(
+  read: Effect.Effect<A, StoreError, R>,
+  options?: {
+    readonly store?: StoreKey<Id> | undefined
+    /** How long ago the value of `View.current` may have been current. Default: 10 seconds. */
+    readonly maxAge?: Duration.Input | undefined
+  }
+): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> => {
+  const maxAgeMillis = millisOption("maxAge of a view", options?.maxAge ?? defaultMaxAgeMillis)
+  return Effect.gen(function* () {
+    const store = (options?.store ?? Store) as StoreKey<any>
+    const shape: StoreShape = yield* store
+    const { engine } = shape
+    // Opens when a confirmation finds that the store has changed, although the stream of changes has not reported that.
+    const missed = Latch.makeUnsafe()
+    const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
+      const asked = computed
+      return Effect.tap(isCurrent(asked), (isSame) => (isSame || asked !== computed ? Effect.void : missed.open))
+    })
+    const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
+    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
+    let computed: ComputedView<A> = yield* despiteOutages(store, compute)
+    let failure: StoreError | undefined
+    const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
+    const untilChanged = Effect.suspend(() =>
+      failure === undefined ? Effect.raceFirst(untilOutdated(computed), missed.await) : Effect.void
+    )
+    const refresh = Effect.flatMap(Effect.andThen(untilChanged, compute), (next) => {
+      computed = next
+      missed.closeUnsafe()
+      failure = undefined
+      return SubscriptionRef.set(ref, { value: next.value, version: next.version })
+    })
+    const report = (error: StoreError) => {
+      const before = failure
+      failure = error
+      age.markOutdated()
+      if (before?.reason._tag === error.reason._tag) return Effect.void
+      return Effect.andThen(
+        SubscriptionRef.set(ref, { value: computed.value, version: computed.version, error }),
+        isStoreFailure(error)
+          ? Effect.void
+          : Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
+      )
+    }
+    // The view retries after every failure, because any may be temporary. That includes a value that only a newer
+    // version of the application can read, and an exception in `read`.
+    const reported = Effect.tapError(Effect.mapError(Effect.sandbox(refresh), errorOf), report)
+    yield* Effect.forkScoped(Effect.catch(Effect.forever(engine.outages.retry(reported, () => true)), report))
+    const unlessFailed = Effect.suspend(() =>
+      failure?.isOutage === false ? Effect.fail(failure) : Effect.succeed(computed.value)
+    )
+    const current = Effect.andThen(unlessFailed, Effect.andThen(age.untilRecent, unlessFailed))
+    const getFromCopy = inAttempt((attempt) =>
+      // In a transaction of another store, `read` reports the mistake.
+      attempt.engine === engine && useCopy(attempt, computed) ? { value: computed.value } : undefined
+    )
+    const get = Effect.flatMap(getFromCopy, (found) => (found === undefined ? read : Effect.succeed(found.value)))
+    const getInTransaction = transact(get, store, {})
+    // Inside a transaction, run `read` there if the copy can't be used.
+    const getAnywhere = Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get))
+    return { ref, get: Effect.provideService(getAnywhere, store, shape), "~current": current }
+  })
+}
+
+const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): ComputedView<A> => ({
+  // The value is frozen, because all readers of the view share it.
+  value: deepFreeze(value),
+  version,
+  attempt,
+  clock,
+  cells: attempt.journal.reads().map(({ base, key }) => ({ key, cell: base })),
+  ranges: attempt.journal.ranges ?? [],
+  untilMillis: attempt.wakeMillis
+})
+
+/**
+ * Adds the reads of the view to the attempt's read set, so that the attempt can use the copy. The attempt must read at
+ * the view's version, or have read nothing yet.
+ *
+ * The attempt reads from the store instead if one of these holds:
+ * - It has written something, or a pending local request has written to what the view covers.
+ * - It is a retry. The copy may have caused the conflict.
+ * - One of its fibers waits for the store.
+ * - It is nested. Then it reads through the outer transaction.
+ * - The store is in memory, where reading is just as fast.
+ * - The view has read a value of a newer Schema, and sees only some of its fields. The attempt must read that value
+ *   itself, so that the engine can keep it from overwriting the other fields.
+ * - The view has skipped an expired entry. If the attempt writes, it must remove that entry.
+ *
+ * Returns whether the attempt uses the copy.
+ */
+const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
+  if (!mayGuess(attempt) || partialReaders.has(computed.attempt) || hasExpiredReads(computed.attempt)) return false
+  const { journal, snapshot } = attempt
+  if (journal.hasWrites || snapshot.fetch !== undefined) return false
+  const { speculativeReads } = engineIn(attempt).groupCommit!
+  if (attempt.version >= 0 && attempt.version !== computed.version) return false
+  if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
+  if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
+  if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
+  if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)
+  snapshot.hasAssumptions = true
+  noteLiveRead(attempt, computed.untilMillis)
+  for (const { cell, key } of computed.cells) journal.addRead(key, cell)
+  for (const range of computed.ranges) journal.addRange(range)
+  return true
+}

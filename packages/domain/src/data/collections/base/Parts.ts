@@ -1,0 +1,167 @@
+/**
+ * Migrates an object whose parts have cells of their own: a `DDoc` or a `DStruct`.
+ *
+ * A migration converts the whole object, and may move data between parts. So reads convert all cells in memory, and the
+ * first write replaces all cells in its transaction.
+ *
+ * An older release would take a part that has moved for an absent part, and return its initial value. To prevent that,
+ * a *marker* cell has the number of the schema that the object is stored in. The older release reads the marker, and
+ * fails.
+ */
+import * as Result from "effect/Result"
+import type * as Schema from "effect/Schema"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { fromBytes, type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { Value } from "../../../core/values/Value.ts"
+import { encodeString, schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import type { Codec } from "../../schema/Codec.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import type { PreparedMigration } from "../../schema/Migration.ts"
+import { newerReads } from "../../schema/newerValues.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import type { Collection, Examiner } from "./Collection.ts"
+
+/** How an object is divided into cells. */
+export interface Division {
+  /** Makes a function that decodes an object of an old Schema from its cells. */
+  readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
+  /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
+  readonly codecAt: (key: Key) => Codec<any> | undefined
+  /** Encodes the parts of an object of the current Schema. */
+  readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
+}
+
+/** The stored object, after a migration has converted it in memory. */
+interface Converted {
+  readonly whole: unknown
+  /**
+   * Set if a newer release has stored the object, and the conversion has dropped a part of it. Writing `whole` back
+   * would lose that part, and this function makes the error for such a write.
+   */
+  readonly loss: (() => StoreError) | undefined
+  readonly isBack: boolean
+}
+
+/** The key of an object's marker. */
+export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
+
+export class Parts {
+  readonly marker: Key
+  private readonly base: Collection<any>
+  private readonly division: Division
+  private readonly joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
+
+  constructor(base: Collection<any>, division: Division) {
+    this.marker = markerOf(base)
+    this.base = base
+    this.division = division
+  }
+
+  /** `Hooks.prepareRewrite` of the object. */
+  prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+    const convert = this.prepareConversion(tx, true)
+    if (convert !== undefined) return convert
+    const next = items.map(({ key, value }) =>
+      key === this.marker ? this.markerValue(tx) : this.base.values.reencode(tx, value, key)
+    )
+    return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+  }
+
+  /** `Hooks.examiner` of the object. */
+  examiner(tx: TxView): Examiner {
+    const migration = tryRead(() => this.migration(tx))
+    return ({ key, value }) => {
+      const converted = Result.getOrThrow(migration)
+      if (converted !== undefined) return converted.loss === undefined
+      if (key === this.marker) return true
+      const codec = this.division.codecAt(key)
+      return codec !== undefined && this.base.values.examine(tx, value, key, codec)
+    }
+  }
+
+  get hasMigrations(): boolean {
+    return this.base.registration.migrations.length > 0
+  }
+
+  private markerValue(tx: TxView): Value {
+    return new Value(encodeString("", this.base.values.registerSchema(tx)))
+  }
+
+  /**
+   * Sets the marker to this process's schema, which says that no cell needs a migration. Later operations then need not
+   * read all cells.
+   */
+  mark(tx: TxView): void {
+    const marker = tx.get(this.marker)
+    const next = this.markerValue(tx)
+    if (marker === undefined || schemaNumberOf(marker.bytes) !== schemaNumberOf(next.bytes)) tx.set(this.marker, next)
+  }
+
+  /**
+   * Returns the whole object as its migration makes it, or `undefined` if its cells need no migration. Throws
+   * `StoreError` (`Undecodable`) if the migration fails, or if another process has migrated the object.
+   */
+  migrated(tx: TxView): any {
+    const { codec, items, name } = this.base
+    const { loss, whole } = this.migration(tx) ?? {}
+    if (loss !== undefined) newerReads.note(tx, items, { collection: name, shape: codec!.shape, loss })
+    return whole
+  }
+
+  /** Converts the stored cells in memory, if the marker or the cells are of a Schema that needs a migration. */
+  private migration(tx: TxView): Converted | undefined {
+    const base = this.base
+    const marker = tx.get(this.marker)
+    const number = marker === undefined ? 0 : schemaNumberOf(marker.bytes)
+    const reading = number === 0 ? undefined : base.values.readingOf(tx, number)
+    if (reading?.how === "refuse") throw reading.error(base.items)
+    if (!this.hasMigrations || number === base.registration.schemasIn(tx.store).number) return undefined
+    const cells = tx.range({ start: base.items, end: prefixEnd(base.items) })
+    const numbers = cells.length > 0 ? cells.map(({ value }) => schemaNumberOf(value.bytes)) : [number]
+    const readings = [...new Set(numbers)].map((each) => (each === 0 ? undefined : base.values.readingOf(tx, each)))
+    const [first, ...others] = readings.map((found) => (found?.how === "migrate" ? found.migrations : []))
+    // One migration must match all cells. If an old process has written a part after the conversion, no migration does.
+    // The cells are then read as they are, and only the old cells fail.
+    const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
+    if (migration === undefined) return undefined
+    const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
+    const join = this.joiners.get(migration) ?? this.division.joinerOf(migration.from)
+    this.joiners.set(migration, join)
+    const whole = base.values.remember(id, () => base.values.runMigration(migration, () => join(cells), base.items))
+    const isNewer = readings.some((found) => found?.how === "migrate" && found.isNewer)
+    const stored = { id, key: base.items, number: Math.max(...numbers) }
+    const loss = isNewer ? base.values.lossByMigration(migration, () => join(cells), stored) : undefined
+    return { whole, loss, isBack: migration.isBack === true }
+  }
+
+  /**
+   * If the stored object needs a migration, replaces all its cells by the converted ones. Must be called before a part
+   * is written. Throws `StoreError` (`Undecodable`) if that would lose a part of a newer version's object.
+   */
+  convert(tx: TxView): void {
+    const write = this.prepareConversion(tx, false)
+    if (write !== undefined) return write()
+    if (this.hasMigrations) this.mark(tx)
+  }
+
+  /**
+   * Encodes the converted object, and returns the function that replaces the stored cells by it. Returns `undefined` if
+   * no migration is needed. `isByMigrate`: the caller is `Migrations.migrate`, not an ordinary write.
+   */
+  private prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
+    const converted = this.migration(tx)
+    if (converted === undefined) return undefined
+    const { isBack, loss, whole } = converted
+    // Refuse to lose data. The exception is `Migrations.migrate` with a migration that is no `migrationBack`: there the
+    // application has explicitly asked to store the result of that migration.
+    if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
+    const cells = this.division.split(tx, whole)
+    const { items } = this.base
+    return () => {
+      tx.deleteRange(items, prefixEnd(items))
+      for (const [key, value] of cells) tx.set(key, value)
+      this.mark(tx)
+    }
+  }
+}

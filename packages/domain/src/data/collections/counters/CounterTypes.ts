@@ -1,0 +1,64 @@
+/** The public type of `DCounter.byKey`. */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Range } from "../../schema/KeyRange.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import type { SetOptions } from "../base/Collection.ts"
+
+/**
+ * A whole number for each key. Each method is a transaction, or joins the one that it runs in.
+ *
+ * The first addition with a time to live sets the expiry time of its counter, and later ones keep it. From that time on
+ * the counter is 0, and the next addition begins anew.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A number or a result
+ *   that is no safe integer is `InvalidInput`.
+ */
+export interface ByKey<in out K, out R = Store> {
+  readonly name: string
+  /**
+   * Returns the number of a key, or 0 if it has none.
+   *
+   * - Conflicts: writers of this counter.
+   * - Cost: 2 reads in one round trip.
+   */
+  readonly get: (key: K) => Effect.Effect<number, StoreError, R>
+  /**
+   * Adds `delta`. If you interrupt it, it may or may not have counted.
+   *
+   * - Conflicts: only a commit that sets or removes the expiry time of this counter.
+   * - Cost: 1 addition, and 1 read of the expiry time. Outside a transaction that read mostly needs no round trip.
+   */
+  readonly add: (key: K, delta: number, options?: SetOptions) => Effect.Effect<void, StoreError, R>
+  /**
+   * Adds `delta`, and returns the number right after this addition.
+   *
+   * - Errors: `Undecodable` with the code `ResultOfWrite`, if it has counted, but an outage has lost the sum.
+   * - Conflicts: as `add`, because the store's response has the sum. Inside a transaction, and so on the server of a
+   *   client, it reads the counter, and conflicts with its writers.
+   * - Cost: as `add`.
+   */
+  readonly addAndGet: (key: K, delta: number, options?: SetOptions) => Effect.Effect<number, StoreError, R>
+  /**
+   * Removes the counter of a key, with its expiry time. A counter that additions have brought to 0 still takes up space.
+   *
+   * - Conflicts: as `add`.
+   * - Cost: 1 read, 1 or 3 writes.
+   */
+  readonly reset: (key: K) => Effect.Effect<void, StoreError, R>
+  /**
+   * Returns the keys of a range with their numbers, in key order.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range, and 1 read for each counter, in two round trips.
+   */
+  readonly entries: (range?: Range<K>) => Effect.Effect<ReadonlyArray<readonly [K, number]>, StoreError, R>
+  /**
+   * Removes all counters. More than 1,024 take several transactions, as in `DMap.clear`.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` counters.
+   * - Conflicts: none. In steps, writers of the counters that a step removes.
+   * - Cost: 1 range, 3 range deletions. In steps, it reads every counter.
+   */
+  readonly clear: Effect.Effect<void, StoreError, R>
+}

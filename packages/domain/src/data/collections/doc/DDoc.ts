@@ -1,0 +1,466 @@
+/**
+ * `DDoc`: a nested object in a store. Each leaf has a cell of its own, so writers of different parts rarely conflict.
+ * `at` selects a part, and each part has the same methods as the whole.
+ *
+ * The object is a tree. Its inner nodes are structs and records. Everything else is a leaf: an array, a union, a class,
+ * or an object with checks.
+ *
+ * Conflicts: `get` reads what it returns. `set` reads no leaf, unless the part is inside an optional object or an entry
+ * of a record. Then it reads the first leaf of that object, to see whether the object exists. If it removes a part
+ * there, it reads one more leaf, to see whether the object becomes empty.
+ * Cost: one cell per leaf. Reading or setting a part costs as much as it contains.
+ */
+import type * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import { invalidInput, undecodable } from "../../../backend/errors.ts"
+import type { Hint, SchemaHint } from "../../../backend/input/hints.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { checkLength, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodeFrom, decodePart, format, formatEntry } from "../../../core/keys/KeyDecode.ts"
+import { deepFreeze } from "../../../core/values/Sharing.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import { Codec } from "../../schema/Codec.ts"
+import { fromKeyError } from "../../schema/Key.ts"
+import { newerReads, noteHalfOfMove, wouldLoseFields } from "../../schema/newerValues.ts"
+import type { Migration } from "../../schema/SchemaRegistry.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import * as Changes from "../base/Changes.ts"
+import { Collection, type Hooks } from "../base/Collection.ts"
+import { withDescription } from "../base/Description.ts"
+import { checkFeatures } from "../base/features.ts"
+import { Parts } from "../base/Parts.ts"
+import { DocNode } from "./DocNode.ts"
+
+export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
+
+/** The type of a part. Entries of a record, and parts of an object that may be absent, may be `undefined`. */
+export type Part<A, K extends keyof NonNullable<A>> =
+  | NonNullable<A>[K]
+  | (undefined extends A ? undefined : never)
+  | (string extends keyof NonNullable<A> ? undefined : never)
+
+/**
+ * An object in a store, or a part of one. Each method is a transaction, or joins the one that it runs in.
+ *
+ * The first write stores the whole initial object, so it conflicts with all others.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise.
+ */
+export interface DDoc<in out A, out R = Store> {
+  readonly name: string
+  /** The keys that lead from the whole object to this part. */
+  readonly path: ReadonlyArray<string>
+  /**
+   * Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. Throws `RangeError` if the Schema has no
+   * such part.
+   */
+  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
+  /**
+   * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
+   * `update`.
+   *
+   * - Conflicts: writers within this part.
+   * - Cost: 1 read, 1 range.
+   */
+  readonly get: Effect.Effect<A, StoreError, R>
+  /**
+   * Replaces this part. `undefined` removes it. Fails with `InvalidInput` and writes nothing if the value does not fit
+   * its Schema, or if the object around it is absent.
+   *
+   * - Conflicts: none, the later commit wins. Below an entry of a record or an optional object, writers of that
+   *   object's first leaf.
+   * - Cost: 1 read, 1 range deletion, 1 write per leaf.
+   */
+  readonly set: (value: A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Replaces this part by `f` of it. Writes only the leaves that differ.
+   *
+   * - Errors: those of `get` and `set`.
+   * - Conflicts: writers within this part, and those of `set`.
+   * - Cost: 1 read, 1 range, 1 write per leaf that differs.
+   */
+  readonly update: (f: (value: A) => A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Streams every change of a leaf in this part, in commit order. The `key` is the path of the leaf. An optional
+   * object without content is a leaf too.
+   *
+   * - Conflicts: none. It can't run inside a transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
+  readonly changes: (
+    options?: Changes.Options
+  ) => Stream.Stream<Changes.Change<ReadonlyArray<string>, unknown>, StoreError, R>
+}
+
+export interface MakeOptions<S extends Schema.Constraint, Id> {
+  /** Schema of the whole object: a struct or a record. */
+  readonly value: S & SchemaHint
+  /** The value of the object before its first write. That write stores it. */
+  readonly initial: S["Type"]
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * Each migration converts the whole object, and the first write stores the result. From then on, a process of the old
+   * release can't read the object or write a part of it. It can only replace the whole object.
+   */
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+/** Makes an object called `name`. Nothing is read or written until its first operation. */
+export const make = <S extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: Hint<"For fields, use DStruct.make. For timeToLive, use DRef.make"> & MakeOptions<S, Id>
+): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DDoc.make", options, ["migrations"])
+  const { initial, store, value } = options
+  const node = new DocNode(value.ast)
+  const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
+  const hooks: Hooks = {
+    prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items),
+    examiner: (tx) => parts.examiner(tx)
+  }
+  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
+  if (node.codec !== undefined)
+    throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
+  const { handle, parts } = Impl.whole<S["Type"]>(base, node, initial)
+  return withDescription(handle, { kind: "DDoc", base, store, value })
+}
+
+/** Where a part is stored. The keys of all its cells begin with `prefix`. */
+interface PartLocation {
+  readonly prefix: Key
+  readonly node: DocNode
+  readonly path: ReadonlyArray<string>
+  /**
+   * The nearest optional object around this part. If that object exists, all objects further out exist, too. So a write
+   * has to check only this one.
+   */
+  readonly optional: { readonly prefix: Key; readonly node: DocNode } | undefined
+}
+
+/** What the handles of all parts share: the Schema and the initial value of the whole object. */
+interface Root {
+  readonly node: DocNode
+  readonly initial: unknown
+  /** Migrates the object. Its `marker` cell exists once the object is stored. Until then, reads return `initial`. */
+  readonly parts: Parts
+}
+
+class Impl<A> implements DDoc<A, any> {
+  readonly name: string
+  readonly path: ReadonlyArray<string>
+  readonly #base: Collection<any>
+  readonly #location: PartLocation
+  readonly #root: Root
+
+  constructor(base: Collection<any>, root: Root, location: PartLocation) {
+    this.name = base.name
+    this.path = location.path
+    this.#base = base
+    this.#location = location
+    this.#root = root
+  }
+
+  /** Makes the handle of the whole object, and the `Parts` that migrate it. */
+  static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): { handle: Impl<A>; parts: Parts } {
+    const handleOf = (top: DocNode): Impl<A> =>
+      new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: undefined })
+    const parts: Parts = new Parts(base, {
+      joinerOf: (from) => {
+        const old = handleOf(new DocNode(from.ast))
+        return (cells) => old.#join(cells, (codec, value, key) => base.values.decodeIgnoringSchema(codec, value, key))
+      },
+      codecAt: (key) => handleOf(node).#leafAt(key)?.cell.codec,
+      split: (tx, value) => handleOf(node).#encode(tx, value)
+    })
+    return { handle: handleOf(node), parts }
+  }
+
+  readonly at = (key: string): DDoc<any, any> => {
+    const { prefix, node, optional, path } = this.#location
+    const child = node.child(key)
+    if (child === undefined) {
+      const known = [...node.fields.keys()].join(", ")
+      throw new RangeError(`${this.#label} has no part ${JSON.stringify(key)}. It has: ${known}`)
+    }
+    const location: PartLocation = {
+      prefix: this.#keyOf(prefix, key),
+      node: child,
+      path: [...path, key],
+      optional: node.isOptional ? { prefix, node } : optional
+    }
+    return new Impl(this.#base, this.#root, location)
+  }
+
+  get #label(): string {
+    return `${JSON.stringify(this.name)}${this.path.map((key) => `.${key}`).join("")}`
+  }
+
+  #keyOf(at: Key, key: string): Key {
+    try {
+      return checkLength(at + encodePart(key))
+    } catch (error) {
+      throw fromKeyError(error, this.#label)
+    }
+  }
+
+  #invalid(why: string): StoreError {
+    return invalidInput(`${this.#label} ${why}. Nothing was written`)
+  }
+
+  // Reads ------------------------------------------------------------------------------------------------------------
+
+  #readItems(tx: TxView): ReadonlyArray<Item> {
+    const { prefix, node } = this.#location
+    if (node.codec === undefined) return tx.range({ start: prefix, end: prefixEnd(prefix) })
+    const value = tx.get(prefix)
+    return value === undefined ? [] : [{ key: prefix, value }]
+  }
+
+  #read(tx: TxView): any {
+    const { prefix, node, optional, path } = this.#location
+    const { initial, parts } = this.#root
+    tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
+    if (tx.get(parts.marker) === undefined)
+      return partOf(this.#base.values.copyInitial(initial, this.#base.items), path)
+    const migrated = parts.migrated(tx)
+    if (migrated !== undefined) return partOf(migrated, path)
+    const items = this.#readItems(tx)
+    if (items.length === 0 && node.isOptional) return undefined
+    if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
+    // A newer release has stored leaves that this process doesn't know. If this transaction goes on to `set` the part,
+    // it would delete them unseen. So the read is noted, and `set` then keeps these leaves, as `update` does.
+    for (const item of items) if (this.#leafAt(item.key) === undefined) this.#noteUnknown(tx, item)
+    return this.#join(items, (codec, value, key) => this.#base.values.decode(tx, value, key, codec))
+  }
+
+  /** Records that the transaction has skipped a leaf that only a newer release knows. */
+  #noteUnknown(tx: TxView, { key, value }: Item): void {
+    let around = this.#location.node
+    for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
+      const child = around.child(part)
+      if (child === undefined) break
+      around = child
+    }
+    const loss = () => wouldLoseFields(key, schemaNumberOf(value.bytes))
+    newerReads.note(tx, key, { collection: this.name, shape: around.shape, loss })
+  }
+
+  /** Decodes the leaves of this part, and builds its value. */
+  #join(items: ReadonlyArray<Item>, decode: (codec: Codec<any>, value: Value, key: Key) => unknown): unknown {
+    const { prefix, node } = this.#location
+    const values = this.#base.values.convertAll(items, ({ key, value }) => {
+      const codec = this.#leafAt(key)?.cell.codec
+      return codec === undefined ? undefined : decode(codec, value, key)
+    })
+    return this.#assemble(
+      node,
+      prefix,
+      items.map(({ key }, i) => ({ key, value: values[i] }))
+    )
+  }
+
+  /**
+   * Returns the node of a stored key. `undefined` if the key is not in this process's Schema, because a newer release
+   * has written it.
+   */
+  #leafAt(key: Key): DocNode | undefined {
+    let { node }: { node: DocNode | undefined } = this.#location
+    let offset = this.#location.prefix.length
+    while (node !== undefined && offset < key.length) {
+      const { next, part } = decodePart(key, offset)
+      node = node.child(part as string)
+      offset = next
+    }
+    return node
+  }
+
+  /** Builds the value of a part from its leaves, which are in key order. */
+  #assemble(node: DocNode, at: Key, leaves: ReadonlyArray<{ readonly key: Key; readonly value: unknown }>): unknown {
+    if (node.codec !== undefined) {
+      if (leaves.length > 0) return leaves[0]!.value
+      const implied = node.withoutCell()
+      if (implied._tag === "Some") return implied.value
+      throw undecodable(`${this.#label} has no ${formatEntry(at)}, which its Schema requires`, { key: format(at) })
+    }
+    const parts = new Map<string, Array<{ readonly key: Key; readonly value: unknown }>>()
+    // The cells are sorted by name, but the fields must come in their declared order.
+    for (const key of node.fields.keys()) parts.set(key, [])
+    for (const leaf of leaves) {
+      if (leaf.key === at) continue
+      const key = decodePart(leaf.key, at.length).part as string
+      const part = parts.get(key)
+      if (part === undefined) parts.set(key, [leaf])
+      else part.push(leaf)
+    }
+    // `fromEntries` is safe for a key named "__proto__". An assignment would set the object's prototype instead.
+    return Object.fromEntries(
+      [...parts].flatMap(([key, part]) => {
+        const child = node.child(key)
+        if (child === undefined || (child.isOptional && part.length === 0)) return []
+        return [[key, this.#assemble(child, at + encodePart(key), part)]]
+      })
+    )
+  }
+
+  get get() {
+    return this.#base.operation("get", (tx): A => deepFreeze(this.#read(tx)))
+  }
+
+  // Writes -----------------------------------------------------------------------------------------------------------
+
+  /** Encodes a value as the cells of its leaves, each with its key. `at` is the key of `node`. */
+  #leaves(tx: TxView, node: DocNode, at: Key, value: any): ReadonlyArray<readonly [Key, Value]> {
+    if (node.codec !== undefined)
+      return node.isLeftOut(value) ? [] : [[at, this.#base.values.encode(tx, value, at, node.codec)]]
+    if (typeof value !== "object" || value === null || Array.isArray(value)) {
+      throw this.#invalid(`expects an object at ${formatEntry(at)}, not ${JSON.stringify(value)}`)
+    }
+    const keys = new Set([...node.fields.keys(), ...(node.entry === undefined ? [] : Object.keys(value))])
+    const leaves = this.#base.values.convertAll([...keys], (key) => {
+      const child = node.child(key)!
+      const isAbsent = !Object.hasOwn(value, key) || (child.codec === undefined && value[key] === undefined)
+      return child.isOptional && isAbsent ? [] : this.#leaves(tx, child, this.#keyOf(at, key), value[key])
+    })
+    const all = leaves.flat()
+    return all.length === 0 && node.isOptional ? [[at, this.#emptyObject(tx, node, at)]] : all
+  }
+
+  #emptyObject(tx: TxView, node: DocNode, at: Key): Value {
+    return this.#base.values.encode(tx, {}, at, node.cell.codec)
+  }
+
+  /** Encodes a new value of this part. */
+  #encode(tx: TxView, value: unknown): ReadonlyArray<readonly [Key, Value]> {
+    const { prefix, node } = this.#location
+    return value === undefined && node.isOptional ? [] : this.#leaves(tx, node, prefix, value)
+  }
+
+  /**
+   * Prepares a write of this part. `isEmptied` says that the part will have no leaves afterwards.
+   * - Fails if the object around the part is absent.
+   * - Stores the initial object, if this is the first write. Migrates the stored object, if it needs that.
+   * - Keeps the optional object around the part in existence. An optional object without any cell would read as absent.
+   *   So when it loses its last leaf, it gets a cell with the value `{}`. That cell is deleted when it gets a leaf
+   *   again.
+   */
+  #prepare(tx: TxView, isEmptied: boolean): void {
+    const { optional, prefix } = this.#location
+    const { initial, node, parts } = this.#root
+    const isStored = tx.get(parts.marker) !== undefined
+    if (isStored) parts.convert(tx)
+    const isParentAbsent = isStored
+      ? optional !== undefined && !hasCell(tx, optional.prefix)
+      : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
+    if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
+    if (!isStored) {
+      for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
+      parts.mark(tx)
+    }
+    if (optional === undefined) return
+    const { node: around, prefix: at } = optional
+    // The `{}` cell has the object's own key, which sorts before all its leaves. So the first cell shows whether the
+    // object is empty.
+    const first = firstCell(tx, at)!
+    if (!isEmptied) {
+      if (first.key === at) tx.delete(at)
+    } else if (first.key >= prefix && firstCell(tx, prefixEnd(prefix), prefixEnd(at)) === undefined) {
+      tx.set(at, this.#emptyObject(tx, around, at))
+    }
+  }
+
+  readonly set = (value: A) =>
+    this.#base.operation("set", (tx) => {
+      const { prefix, node } = this.#location
+      if (this.#isReadInPart(tx)) return this.#update(tx, value)
+      const next = this.#encode(tx, value)
+      if (next.length > 0 && (node.isOptional || node.codec === undefined)) this.#noteNewLeaves(tx)
+      // Replacing the whole object needs nothing of the stored one. So it works even if this process can't read or
+      // migrate that.
+      if (this.path.length === 0) this.#root.parts.mark(tx)
+      else this.#prepare(tx, next.length === 0)
+      if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
+      else if (next.length === 0) tx.delete(prefix)
+      for (const [key, leaf] of next) tx.set(key, leaf)
+    })
+
+  readonly update = (f: (value: A) => A) =>
+    this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
+
+  /**
+   * Whether this transaction has read data of a newer release here, and has seen only some of it: leaves that this
+   * Schema lacks, or an object from which a `migrationBack` drops something. `set` must then keep the unseen rest.
+   */
+  #isReadInPart(tx: TxView): boolean {
+    return newerReads.of(tx)?.has(this.#base.items) === true || newerReads.below(tx, this.#location.prefix).length > 0
+  }
+
+  /**
+   * Called when a write adds leaves. They may be a copy of another part that this transaction has read, as when it
+   * renames an entry of a record. If that part has leaves that only a newer release knows, the copy lacks them. So this
+   * records a possible copy, and the transaction fails if it also removes the original.
+   */
+  #noteNewLeaves(tx: TxView): void {
+    for (const seen of newerReads.below(tx, this.#base.items)) noteHalfOfMove(seen, "isCopied")
+  }
+
+  #update(tx: TxView, value: unknown): void {
+    const next = new Map(this.#encode(tx, value))
+    this.#prepare(tx, next.size === 0)
+    const items = this.#readItems(tx)
+    if (next.size > items.filter(({ key }) => next.has(key)).length) this.#noteNewLeaves(tx)
+    for (const { key, value: stored } of items) {
+      const leaf = next.get(key)
+      if (leaf === undefined && !this.#isKept(key, value)) {
+        newerReads.noteRemoval(tx, key)
+        tx.delete(key)
+      }
+      if (leaf !== undefined && isSame(leaf, stored)) next.delete(key)
+    }
+    for (const [key, leaf] of next) tx.set(key, leaf)
+  }
+
+  /**
+   * Whether an update to `value` keeps the stored leaf at `key`, although `value` lacks that leaf. That is so if only a
+   * newer release knows the leaf, unless `value` removes the object around it.
+   */
+  #isKept(key: Key, value: unknown): boolean {
+    let { node } = this.#location
+    let around = value
+    for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
+      const child = node.child(part)
+      if (child === undefined) return around !== undefined
+      node = child
+      around = partOf(around, [part])
+    }
+    return false
+  }
+
+  readonly changes = (options?: Changes.Options) => {
+    const { prefix } = this.#location
+    return Changes.within<ReadonlyArray<string>, unknown>(
+      this.#base,
+      prefix,
+      (key) => decodeFrom(key, this.#base.items.length) as ReadonlyArray<string>,
+      (tx, value, key) => this.#base.values.decodeKnownField(tx, value, key, this.#leafAt(key)?.cell.codec),
+      options
+    )
+  }
+}
+
+const firstCell = (tx: TxView, start: Key, end = prefixEnd(start)): Item | undefined =>
+  tx.range({ start, end, limit: 1 })[0]
+
+const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== undefined
+
+/** The value of a part in the whole object. */
+const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>
+  path.reduce<any>((value, key) => (value !== undefined && Object.hasOwn(value, key) ? value[key] : undefined), whole)
+
+const isSame = ({ bytes }: Value, { bytes: other }: Value): boolean =>
+  bytes.length === other.length && bytes.every((byte, i) => byte === other[i])

@@ -1,0 +1,100 @@
+/**
+ * Divides the Schema of a `DDoc` into the parts that are stored separately. Structs and records are the inner nodes.
+ * Everything else is a leaf, which has a cell of its own in the store: an array, a union, a class, or an object with
+ * checks.
+ *
+ * An optional object exists as long as a cell has its prefix. An empty object has no leaves, and would read as absent.
+ * So it gets a cell of its own, with the value `{}`.
+ */
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { cellPath, of as shapeOf, type Shape } from "../../../core/values/Shape.ts"
+import { Codec } from "../../schema/Codec.ts"
+
+const Empty = Schema.Struct({})
+
+/** One part of a `DDoc`'s Schema: a leaf, or an inner node with its fields or entries. */
+export class DocNode {
+  readonly isOptional: boolean
+  readonly schema: Schema.Constraint
+  /** The codec of a leaf. `undefined` for a struct or a record. */
+  readonly codec: Codec<any> | undefined
+  readonly fields = new Map<string, DocNode>()
+  /** For a record, the node of all its entries. */
+  readonly entry: DocNode | undefined
+  /** The Schema and codec of the cell at this part's own key. That cell holds a leaf, or `{}` for an empty object. */
+  readonly cell: { readonly schema: Schema.Constraint; readonly codec: Codec<any> }
+  /**
+   * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
+   * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
+   */
+  private readonly inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
+  private cachedShape: Shape | undefined
+
+  constructor(given: SchemaAST.AST, isEntry = false) {
+    this.isOptional = isEntry || SchemaAST.isOptional(given)
+    const ast = SchemaAST.isOptional(given) ? unwrapOptional(given) : given
+    this.schema = Schema.make<Schema.Top>(ast)
+    if (!isBranch(ast)) {
+      this.codec = new Codec(this.schema)
+      this.cell = { schema: this.schema, codec: this.codec }
+      const mayLack = !this.isOptional && SchemaAST.isOptional(SchemaAST.toEncoded(given))
+      this.inStruct = mayLack ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(given) }) : undefined
+      return
+    }
+    this.cell = { schema: Empty, codec: new Codec(Empty) }
+    for (const { name, type } of ast.propertySignatures) this.fields.set(name as string, new DocNode(type))
+    const [signature] = ast.indexSignatures
+    this.entry = signature === undefined ? undefined : new DocNode(signature.type, true)
+  }
+
+  get shape(): Shape {
+    return (this.cachedShape ??= shapeOf(this.schema))
+  }
+
+  /** The paths of the leaves in this part, in the form of `Shape.cells`. */
+  cells(path = "/"): ReadonlyArray<string> {
+    if (this.codec !== undefined) return [path]
+    const fields = [...this.fields].flatMap(([name, field]) => field.cells(cellPath(path, name)))
+    return [...fields, ...(this.entry?.cells(cellPath(path)) ?? [])].toSorted()
+  }
+
+  /**
+   * Returns the value that the Schema gives a required leaf without a cell, such as its default. `None` if there is
+   * none.
+   */
+  withoutCell(): Option.Option<unknown> {
+    const read = this.inStruct && Schema.decodeUnknownExit(this.inStruct)({})
+    return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
+  }
+
+  /** Whether the Schema stores this value of a required leaf by leaving it out. */
+  isLeftOut(value: unknown): boolean {
+    const written = this.inStruct && Schema.encodeUnknownExit(this.inStruct)({ field: value })
+    return written?._tag === "Success" && !("field" in written.value)
+  }
+
+  child(key: string): DocNode | undefined {
+    return this.fields.get(key) ?? this.entry
+  }
+}
+
+/**
+ * For `Schema.optional(object)`, which is a union with `undefined`, returns the object. Returns other Schemas
+ * unchanged.
+ */
+const unwrapOptional = (ast: SchemaAST.AST): SchemaAST.AST => {
+  if (!SchemaAST.isUnion(ast) || ast.checks !== undefined) return ast
+  const [object, ...others] = ast.types.filter((type) => !SchemaAST.isUndefined(type))
+  return object !== undefined && others.length === 0 && isBranch(object) ? object : ast
+}
+
+/** Whether each field can have a cell of its own: nothing is checked or transformed across fields. */
+const isBranch = (ast: SchemaAST.AST): ast is SchemaAST.Objects =>
+  SchemaAST.isObjects(ast) &&
+  ast.encoding === undefined &&
+  ast.checks === undefined &&
+  ast.propertySignatures.every(({ name }) => typeof name === "string") &&
+  ast.indexSignatures.length <= 1 &&
+  ast.indexSignatures.every(({ parameter }) => SchemaAST.isString(parameter) && parameter.checks === undefined)

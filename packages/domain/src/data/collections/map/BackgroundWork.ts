@@ -1,0 +1,85 @@
+/**
+ * Runs the work on a map's indexes, such as a build, in fibers of the engine. `MapIndexes.ts` has one instance for each
+ * store.
+ *
+ * If the work ran in the fiber of a request, the request's time limit would end it, and each later request would begin
+ * it again. So requests only wait for the work.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { unavailable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { inBackground } from "../../../backend/time/timers.ts"
+import type { Engine } from "../../../stm/engine/Engine.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import type { Work } from "./indexPass.ts"
+
+/** A chore begins after this time, so that the request which has caused it comes first. */
+const choreDelayMillis = 100
+
+export class BackgroundWork {
+  private readonly engine: Engine
+  private readonly store: StoreKey<any>
+  /** The result of each work that `join` has started and that still runs, by its name. */
+  private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
+  /** The chores that run. A chore is `true` if it must run once more. */
+  private readonly chores = new Map<string, boolean>()
+
+  constructor(engine: Engine, store: StoreKey<any>) {
+    this.engine = engine
+    this.store = store
+  }
+
+  private withStore<A, E>(work: Effect.Effect<A, E, any>): Effect.Effect<A, E> {
+    const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
+    // The cast is right: an indexed map needs no service but the store.
+    return Effect.provideService(work, this.store, shape) as Effect.Effect<A, E>
+  }
+
+  /** Starts work, unless work of this name is running, and waits for the result. An interruption ends only the wait. */
+  join<A>(name: string, work: Work<A>): Effect.Effect<A, StoreError> {
+    return Effect.suspend(() => Deferred.await(this.results.get(name) ?? this.start(name, work)))
+  }
+
+  private start<A>(name: string, work: Work<A>): Deferred.Deferred<A, StoreError> {
+    const engine = this.engine
+    const result = Deferred.makeUnsafe<A, StoreError>()
+    this.results.set(name, result)
+    const end = (exit: Exit.Exit<A, StoreError>) => {
+      this.results.delete(name)
+      return Deferred.done(result, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
+    }
+    const run = Effect.andThen(Effect.yieldNow, Effect.mapError(this.withStore(work), withoutCommitId))
+    engine.forkWith(engine.context, Effect.exit(Effect.onExit(run, end)))
+    return result
+  }
+
+  /** Starts a *chore*: work for which no caller waits, and which outlives outages. If it is running, it runs again afterwards. */
+  schedule(name: string, work: Work<unknown>): void {
+    const chores = this.chores
+    const isRunning = chores.has(name)
+    chores.set(name, true)
+    if (isRunning) return
+    const once = Effect.ignore(patiently(this.store, work))
+    const run = Effect.gen(function* () {
+      while (chores.get(name) === true) {
+        yield* Effect.sleep(choreDelayMillis)
+        chores.set(name, false)
+        yield* once
+      }
+      chores.delete(name)
+    })
+    this.engine.fork(inBackground(this.withStore(run)))
+  }
+}
+
+/**
+ * Replaces the `CommitUnknown` of a step of a build. A caller that got this error would believe that its own write may
+ * have committed.
+ */
+const withoutCommitId = (error: StoreError): StoreError =>
+  error.reason._tag === "CommitUnknown"
+    ? unavailable("The store did not answer while an index was built. Nothing was written. Try again", { cause: error })
+    : error

@@ -1,0 +1,619 @@
+/**
+ * Keeps the indexes of a `DMap` up to date. Each change of an entry changes its index cells in the same transaction.
+ *
+ * Processes of different releases may declare different indexes. So every writer reads the list of generations
+ * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
+ * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
+ * was there before, it also sets a *stale flag*, because its old cells may be left.
+ *
+ * A total counts as an index here. Only its cells are different (`TotalCells.ts`): each entry has a *share*, a cell
+ * that says what the entry has added to the total.
+ *
+ * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index. `of` is the function of an index that
+ * gives an entry's index keys.
+ */
+import * as Effect from "effect/Effect"
+import { isDenial, isTooLarge } from "../../../backend/errors.ts"
+import { wholeOption } from "../../../backend/input/numbers.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import {
+  cellKindsOf,
+  cellPrefix,
+  type Generation,
+  entryCellPrefixes,
+  flagAsStale
+} from "../../../core/commits/Generations.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import * as Shape from "../../../core/values/Shape.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { sortable } from "../../schema/keyOrder.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import { thenPause } from "../../../stm/store/thenPause.ts"
+import { engineIn } from "../../../stm/engine/Engine.ts"
+import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import type { FirstReads, Opening } from "../../../stm/kernel/OperationSpec.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { assumeNew } from "../../../stm/reads/assumeNew.ts"
+import { evictAtEnd } from "../../../stm/run/evictAtEnd.ts"
+import * as Operation from "../../../stm/run/Operation.ts"
+import { outsideTransactions } from "../../../stm/run/outsideTransactions.ts"
+import { attemptOf } from "../../../stm/run/runTransaction.ts"
+import { type ChangedBy, type Collection, type Hooks, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { itemsAt } from "../base/Items.ts"
+import { BackgroundWork } from "./BackgroundWork.ts"
+import { buildThenRestart } from "./buildThenRestart.ts"
+import { build, buildOnePage, type Overflows } from "./indexBuild.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import type { EntryCells } from "./IndexedEntry.ts"
+import * as Entries from "./indexEntries.ts"
+import type { Work } from "./indexPass.ts"
+import { type Declared, IndexRecords } from "./IndexRecords.ts"
+import { type Chosen, codeOfIndex, verifyRest, verifySample } from "./indexVerification.ts"
+import type { Keyed } from "./MapTypes.ts"
+import { removeStaleCells } from "./staleCells.ts"
+import { openCells, TotalCounters } from "./TotalCells.ts"
+
+/**
+ * How many entries at each end of the map a process checks, to see whether its own `of` gives the stored index keys.
+ * Comparing the text of `of` is not enough, because a function that it calls may have changed.
+ */
+const sampleItems = 16
+
+/**
+ * While another release writes to the map, stale cells keep appearing, so the search for them would run all the time.
+ * After each search, the process therefore pauses this many times as long as the search took.
+ */
+const restFactor = 4n
+
+/** The indexes and totals in the options of a map. */
+export interface Declarations<K, V> {
+  readonly indexes?: Readonly<Record<string, Keyed<K, V>>> | undefined
+  readonly totals?: Readonly<Record<string, Keyed<K, V>>> | undefined
+}
+
+/** Changes the cells that one generation has for an entry. */
+type Update = (cellKey: Key, before: Value | undefined, after: Value | undefined) => void
+
+/**
+ * Returns the cells that an index has for the value that is being written, if `prepare` has computed them already. If a
+ * write has such a function, `prepare` has also fetched the cells of all its unique keys.
+ */
+type Prepared<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
+
+/** What this process uses in one store. */
+interface InStore<K, V> {
+  readonly indexes: Map<string, IndexCells<K, V>>
+  readonly background: BackgroundWork
+}
+
+/** The indexes of a map. This process may declare none of them. */
+export class MapIndexes<K, V> {
+  readonly base: Collection<V>
+  readonly key: KeyOf<K>
+  readonly records: IndexRecords
+  readonly declared: ReadonlyArray<Declared<K, V>>
+  /** The names of the declared totals. */
+  private readonly totals: ReadonlyArray<string>
+  private readonly byStore = new WeakMap<object, InStore<K, V>>()
+  private readonly declarations: Declarations<K, V>
+  private readonly opening: Opening<any>
+
+  constructor(
+    base: Collection<V>,
+    key: KeyOf<K>,
+    declarations: Declarations<K, V> = {},
+    opening: Opening<any> = base.registration
+  ) {
+    const { indexes = {}, totals = {} } = declarations
+    this.declarations = declarations
+    this.opening = opening
+    this.base = base
+    this.key = key
+    this.records = new IndexRecords(base)
+    const declare = (
+      name: string,
+      options: Keyed<K, V>,
+      kind: Pick<Generation, "isTotal" | "isUnique">
+    ): Declared<K, V> => ({
+      options,
+      ...codeOfIndex(base, options),
+      definition: {
+        name,
+        version: wholeOption(
+          `The version of ${kind.isTotal ? "total" : "index"} ${JSON.stringify(name)}`,
+          options.version ?? 1
+        ),
+        ...kind,
+        fields: options.fields,
+        key: Shape.of(sortable(options.key))
+      }
+    })
+    this.declared = [
+      ...Object.entries(indexes).map(([name, options]) =>
+        declare(name, options, { isUnique: Boolean(options.unique) })
+      ),
+      ...Object.entries(totals).map(([name, options]) => declare(name, options, { isUnique: false, isTotal: true }))
+    ]
+    this.totals = Object.keys(totals)
+    for (const name of this.totals) {
+      const total = `The total ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`
+      if (Object.hasOwn(indexes, name)) throw new RangeError(`${total} has the name of an index. Rename one of them`)
+      if (base.timeToLiveMillis !== Infinity)
+        throw new RangeError(`${total} can't count entries that expire. Remove the total, or the map's timeToLive`)
+    }
+    // Most maps have no index, so writers expect that there is no list of generations. The opening of the map then
+    // reads that key too, which saves the first write a round trip.
+    if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
+  }
+
+  /**
+   * Waits until the index `name` is built and up to date. Without a name, waits for the unique indexes, which a write needs. If
+   * the caller is in a transaction, that transaction then restarts, because its snapshot is from before the build.
+   */
+  catchUp(name?: string): Effect.Effect<void, StoreError, any> {
+    const wanted = this.declared.filter(({ definition }) =>
+      name === undefined ? definition.isUnique : definition.name === name
+    )
+    const complete = outsideTransactions(this.untilComplete(wanted))
+    const reason = `an index of ${JSON.stringify(this.base.name)} was not complete`
+    return Effect.withFiber((fiber) => {
+      const attempt = attemptOf(fiber)
+      return attempt === undefined ? complete : buildThenRestart(attempt, complete, reason)
+    })
+  }
+
+  /**
+   * Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up.
+   */
+  reading<A>(
+    name: string,
+    label: string,
+    run: (tx: TxView) => A,
+    firstReads?: FirstReads
+  ): Effect.Effect<A, StoreError, any> {
+    const { base } = this
+    const again = () => Effect.andThen(this.catchUp(name), this.reading(name, label, run))
+    return Effect.catchIf(
+      Operation.make(base.store, label, run, base.opening, firstReads),
+      (error) => error === outdatedIndex,
+      again
+    )
+  }
+
+  private inStore(tx: TxView): InStore<K, V> {
+    const known = this.byStore.get(tx.store) ?? {
+      indexes: new Map(),
+      background: new BackgroundWork(engineIn(tx), this.base.store)
+    }
+    this.byStore.set(tx.store, known)
+    return known
+  }
+
+  /** Returns the generation that this process uses for an index, if it has found or added that generation already. */
+  usedIn(tx: TxView, name: string): IndexCells<K, V> | undefined {
+    return this.byStore.get(tx.store)?.indexes.get(name)
+  }
+
+  /** Returns a complete index. Throws `outdatedIndex` if it must be built first, or `StoreError` (`SchemaMismatch`). */
+  ready(tx: TxView, name: string): IndexCells<K, V> {
+    const index = this.usedIn(tx, name)
+    // The index may still be building, or may have been dropped. The attempt's snapshot may also be from before the end
+    // of the build.
+    if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
+    if (index.mismatch !== undefined) throw index.mismatch
+    if (index.verified === "none") throw outdatedIndex
+    return index
+  }
+
+  /**
+   * Makes an operation that checks the map's Schema first, but does not open its indexes. It is for the work on the
+   * indexes themselves: opening, building and verifying them. Such work reads much of the map once, so the operation
+   * evicts the entries and index cells from the read cache when it ends.
+   */
+  operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    const { items, meta, store } = this.base
+    const prefixes = [items, ...entryCellPrefixes(meta)]
+    const step = (tx: TxView) => {
+      const result = run(tx)
+      evictAtEnd(tx, (key) => prefixes.some((prefix) => key.startsWith(prefix)))
+      return result
+    }
+    return Operation.make(store, "index", step, this.opening)
+  }
+
+  /** Returns the same indexes for `Migrations.check`, whose operations must not record the map's migrations. */
+  toCheck(): MapIndexes<K, V> {
+    return new MapIndexes(this.base, this.key, this.declarations, this.base.registration.openingTo("check"))
+  }
+
+  // Writes -----------------------------------------------------------------------------------------------------------
+
+  /**
+   * Updates all indexes for the change of one entry. `by` is set if the change is not an operation of the user:
+   * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index,
+   *   which an update would refuse.
+   * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
+   *   are. It also leaves the indexes of the previous release alone, because it drops these at its end
+   *   (`IndexUpkeep.prepare`). In all other generations, the entry becomes pending.
+   */
+  update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
+    for (const update of this.updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
+  }
+
+  /**
+   * Returns the functions that a change of an entry must call to update the generations. They are valid until the
+   * operation ends. Throws `outdatedIndex` if new values need a unique index that is not ready.
+   */
+  private updatesIn(
+    tx: TxView,
+    hasNewValues: boolean,
+    by?: ChangedBy,
+    prepared?: Prepared<K, V>
+  ): ReadonlyArray<Update> {
+    const generations = this.listToWrite(tx)
+    if (hasNewValues && by === undefined) {
+      for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
+    }
+    const updates: Array<Update> = []
+    for (const generation of generations) {
+      if (generation.state === "dropping") continue
+      const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
+      const isUsed = index?.id === generation.id && index.mismatch === undefined
+      if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
+      if (isUsed && index.verified !== "none" && generation.state === "ready")
+        updates.push(this.updateOf(tx, index, prepared))
+      else updates.push((cellKey, before, after) => this.setPending(tx, generation, cellKey, before, after))
+    }
+    return updates
+  }
+
+  /**
+   * Returns the update of a complete index that this process uses. Before the update checks a unique key, it indexes
+   * the pending entries, because one of them may have that key.
+   */
+  private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
+    // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look
+    // again.
+    let mayHavePending = true
+    // `IndexCells.update` calls this with the cells of the unique keys that the entry is about to take.
+    const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
+      if (prepared === undefined) {
+        assumeNew(tx, this.base.items, cells)
+        tx.prefetch(cells, [Entries.firstPending(index), index.firstFlaw])
+      }
+      mayHavePending &&= tx.range(Entries.firstPending(index)).length > 0
+      if (mayHavePending) this.catchUpExcept(tx, index, cellKey, cells)
+    }
+    return (cellKey, before, after) => {
+      const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
+      index.update(tx, cellKey, before, after, cells, beforeClaim)
+    }
+  }
+
+  private listToWrite(tx: TxView): ReadonlyArray<Generation> {
+    return this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
+  }
+
+  /** Returns the keys of the shares that entries have in some totals. */
+  private sharesOf(
+    totals: ReadonlyArray<Pick<Generation, "id" | "name">>,
+    cellKeys: ReadonlyArray<Key>
+  ): ReadonlyArray<Key> {
+    const { items, meta } = this.base
+    return totals.flatMap((total) => {
+      const shares = cellPrefix(meta, "totalShare", total)
+      return cellKeys.map((cellKey) => shares + cellKey.slice(items.length))
+    })
+  }
+
+  /** Returns the keys that a change reads of some entries: their own, and those of their shares. */
+  private keysOfEntries(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    if (this.declared.length === 0) return cellKeys
+    const totals = this.totals.flatMap((name) => this.usedIn(tx, name) ?? [])
+    return [...cellKeys, ...this.sharesOf(totals, cellKeys)]
+  }
+
+  /** Returns the unique indexes that this process uses. */
+  private uniqueIn(tx: TxView): ReadonlyArray<IndexCells<K, V>> {
+    return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
+  }
+
+  /**
+   * Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round
+   * trip.
+   */
+  prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
+    if (items.length === 0) return
+    const cellKeys = items.map(({ key }) => key)
+    const totals = this.listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
+    const keys = this.sharesOf(totals, cellKeys)
+    if (keys.length > 0) tx.prefetch(keys, [])
+    for (const index of this.uniqueIn(tx)) index.prefetchOwn(tx, items)
+  }
+
+  /**
+   * Reads in advance what `update` will read in a step of `migrate`. If that read came later, the operation would be
+   * suspended and run again, and would convert all its values a second time.
+   */
+  prefetchRewrite(tx: TxView): void {
+    for (const { id } of this.listToWrite(tx)) this.records.isBeforeMigration(tx, id)
+  }
+
+  /** Whether the map has no index at all, neither in this process nor in the store. */
+  areNone(tx: TxView): boolean {
+    return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
+  }
+
+  /**
+   * Reads an entry that is about to change. Fetches the list of generations and the entry's shares in the same round
+   * trip, because the write will need them.
+   */
+  readToWrite(tx: TxView, cellKey: Key): Value | undefined {
+    if (this.declared.length > 0) tx.prefetch([...this.keysOfEntries(tx, [cellKey]), this.records.listKey], [])
+    return tx.get(cellKey)
+  }
+
+  /**
+   * Guesses that an entry is absent, which saves `readToWrite` a round trip. The guess may be wrong until the commit
+   * has checked it. So don't use this if the old value is passed to a function of the user.
+   */
+  assumeNew(tx: TxView, cellKey: Key): void {
+    assumeNew(tx, this.base.items, this.keysOfEntries(tx, [cellKey]))
+  }
+
+  /**
+   * Prepares the writes of some values. It fetches in one round trip what they will read: the old values, their shares,
+   * the list of generations, and the owners of their unique keys. If the entries give up unique keys, or take them over
+   * from others, that needs further round trips.
+   *
+   * Returns a function to use instead of `update`. The caller must call it once for each of `writes`, in their order.
+   * It is faster than `update`, because the states of the indexes were checked once for all writes.
+   */
+  prepare(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): Hooks["beforeChange"] {
+    if (writes.length === 0) return undefined
+    const keys = writes.map(([cellKey]) => cellKey)
+    const unique = this.uniqueIn(tx)
+    const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
+    const claimed = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
+    const own = this.keysOfEntries(tx, keys).concat(...claimed)
+    const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
+    assumeNew(tx, this.base.items, own)
+    tx.prefetch(this.declared.length === 0 ? own : [...own, this.records.listKey], ranges)
+    for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
+      index.prefetchOwn(tx, itemsAt(tx, keys))
+      index.prefetchHolders(tx, claimed[i]!)
+    }
+    let position = 0
+    const updates = this.updatesIn(tx, true, undefined, (index) => found[unique.indexOf(index)]?.[position])
+    return (_, cellKey, before, after) => {
+      for (const update of updates) update(cellKey, before, after)
+      position++
+    }
+  }
+
+  /**
+   * Indexes the pending entries, so that a check of the unique keys `claimed` sees them. Throws if this process can't
+   * index a pending entry that might have one of these keys. Two kinds of entry are no reason to throw:
+   * - the entry `replaced`, because it is being overwritten
+   * - an entry for which `of` fails. It has no index key, and can get one only by a write, which is checked.
+   */
+  private catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
+    Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
+      const cellKey = this.base.items + entry.entrySuffix
+      const mayShare =
+        entry.cells?.some((cell) => claimed.includes(cell)) ?? !index.canDecode(tx, cellKey, tx.get(cellKey)!)
+      if (cellKey !== replaced && mayShare) throw Entries.mayBelongTo(index, entry)
+    })
+  }
+
+  /**
+   * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
+   * for an old one. In a total, a removed entry loses its share at once.
+   */
+  private setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
+    const { items, meta } = this.base
+    const isRemoved = after === undefined
+    const entrySuffix = cellKey.slice(items.length)
+    const todo = cellPrefix(meta, "todo", generation) + entrySuffix
+    if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
+    if (before !== undefined && generation.isTotal !== true)
+      flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
+    // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
+    // generation any more, that cell would otherwise stay for ever.
+    if (isRemoved) return tx.delete(todo, presenceMarker)
+    tx.set(todo, presenceMarker)
+    const { isUnique, name } = generation
+    if (!isUnique || this.declared.some(({ definition }) => definition.name === name)) return
+    Entries.warnOnce(
+      tx,
+      this,
+      name,
+      () =>
+        `Map ${JSON.stringify(this.base.name)} has the unique index ${JSON.stringify(name)}, which this process does not declare. Its writes are not checked, and may add duplicates. Declare the index, or drop it if no process uses it`
+    )
+  }
+
+  /** Removes all index cells, in one step. */
+  clear(tx: TxView): void {
+    for (const generation of this.records.list(tx)) {
+      for (const kind of cellKindsOf(generation)) {
+        const start = cellPrefix(this.base.meta, kind, generation)
+        tx.deleteRange(start, prefixEnd(start))
+      }
+      if (generation.state === "building") tx.delete(cellPrefix(this.base.meta, "build", generation))
+    }
+  }
+
+  // Builds -----------------------------------------------------------------------------------------------------------
+
+  /**
+   * Returns the stored generation that fits a declared index, if there is one. Compares a sample of its cells with this
+   * process's `of`, and sets `mismatch` if they differ. Only reads.
+   */
+  find(declared: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
+    const { code, options } = declared
+    const find = (limit: number) =>
+      this.operation((tx) => {
+        const generation = this.records.find(tx, declared)
+        if (generation === undefined) return undefined
+        const index = openCells(this.base, this.key, generation, options)
+        if (this.records.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
+        if (generation.state !== "ready") return index
+        const { mends, refutedCode } = this.records.definitionOf(tx, generation.id)!
+        const refuted = refutedCode?.find(([each]) => each === code)
+        index.mismatch =
+          (refuted && index.differsAt(refuted[1])) ??
+          Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
+          Entries.compareSample(index, tx, limit)
+        return index
+      })
+    return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
+  }
+
+  /** Finds or adds the generation of an index, and uses it from now on. */
+  private choose(
+    declared: Declared<K, V>,
+    indexes: InStore<K, V>["indexes"]
+  ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
+    const { code, definition } = declared
+    const add = this.operation((tx) => this.records.find(tx, declared) ?? this.records.add(tx, definition, code))
+    return Effect.flatMap(this.find(declared), (index) => {
+      if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
+      indexes.set(definition.name, index)
+      const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
+      index.onStaleFlags = (tx) =>
+        void (index.verified === "all" && this.inStore(tx).background.schedule(index.staleFlags, tidy))
+      index.onBacklog = (tx) => this.inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))
+      return Effect.succeed(index)
+    })
+  }
+
+  /**
+   * Runs work that writes. Returns `undefined` for a user who may only read, and in a process that `migrate` has fenced
+   * off.
+   */
+  ifAllowed<A>(work: Work<A>): Work<A | undefined> {
+    return Effect.flatMap(this.base.store, ({ engine }: StoreShape) =>
+      Effect.catchIf(
+        work,
+        (error) => isDenial(error) || error === this.base.registration.fenceIn(engine).refusal,
+        () => Effect.undefined
+      )
+    )
+  }
+
+  /**
+   * Runs before the first operation on a store. It completes the indexes of a small map, and leaves the rest to the
+   * background. A process that can't add an index can still use the map and its other indexes.
+   */
+  readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
+    const inStore = yield* this.operation((tx) => this.inStore(tx))
+    const { background, indexes } = inStore
+    const steps = Effect.gen({ self: this }, function* () {
+      for (const declared of this.declared) yield* this.ifAllowed(this.choose(declared, indexes))
+      const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
+      if (isBuilding === true) background.schedule("build", this.build(inStore))
+      yield* this.verifyNewCode(indexes)
+    })
+    // Opening may take longer than the time limit of every request. So if a request is interrupted, an empty operation
+    // is started in the background. Like any first operation, it opens the map.
+    const openLater = () =>
+      background.schedule(
+        "open",
+        this.base.operation("open", () => {})
+      )
+    // The requests share one run of the steps. In a burst, each request of a new process would otherwise index the same
+    // page.
+    yield* Effect.onInterrupt(background.join("open", steps), () => Effect.sync(openLater))
+  })
+
+  /** Waits for the build of all indexes that this process uses. They share one pass. */
+  private build({ background, indexes }: InStore<K, V>): Work<Overflows> {
+    return background.join(
+      "build",
+      Effect.suspend(() => build(this, [...indexes.values()]))
+    )
+  }
+
+  /**
+   * Verifies the indexes for which the store does not know the fingerprint of this process's code. Compares a sample of
+   * the entries at once, and all others in the background.
+   */
+  private verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
+    const chosen = (): Chosen =>
+      new Map(
+        this.declared.flatMap((declared) => {
+          const index = indexes.get(declared.definition.name)
+          return index === undefined ? [] : [[index, declared] as const]
+        })
+      )
+    return Effect.gen({ self: this }, function* () {
+      yield* verifySample(this, chosen())
+      if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
+        return
+      const rest = Effect.suspend(() => verifyRest(this, chosen()))
+      yield* this.operation((tx) => this.inStore(tx).background.schedule("verify", rest))
+    })
+  }
+
+  /** Indexes the pending entries, in short transactions. */
+  indexPending(index: IndexCells<K, V>): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      let after: Key | undefined
+      const step = inSmallSteps(Entries.maxPendingPerStep, (limit) =>
+        this.operation((tx) =>
+          this.records.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
+            ? Entries.catchUpStep(index, tx, after, limit)
+            : undefined
+        )
+      )
+      do after = yield* step
+      while (after !== undefined)
+    })
+  }
+
+  /**
+   * Waits until some indexes are built and up to date. An interruption ends only the wait. It must not run in a
+   * transaction.
+   */
+  untilComplete(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      const { background } = yield* this.operation((tx) => this.inStore(tx))
+      for (const each of wanted)
+        yield* background.join(`complete ${each.definition.name}`, this.completeOne(each, true))
+    })
+  }
+
+  /** Like `untilComplete` for all indexes, for `migrate`, which has a verification of its own. */
+  get complete(): Work<void> {
+    return Effect.forEach(this.declared, (each) => this.completeOne(each, false), { discard: true })
+  }
+
+  /**
+   * Builds one index until it is `ready`, choosing a new generation if its own was dropped. Then compares new code with
+   * it if `verifies` is set, and indexes its pending entries.
+   */
+  private completeOne({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
+    const stateOf = (tx: TxView, name: string) => {
+      const index = this.usedIn(tx, name)
+      return (index && this.records.stateOf(tx, index.id)) ?? "dropping"
+    }
+    return Effect.gen({ self: this }, function* () {
+      const inStore = yield* this.operation((tx) => this.inStore(tx))
+      const { indexes } = inStore
+      while ((yield* this.operation((tx) => stateOf(tx, name))) !== "ready") {
+        const lacking = yield* this.operation((tx) =>
+          this.declared.filter(({ definition }) => stateOf(tx, definition.name) === "dropping")
+        )
+        for (const declared of lacking) yield* this.choose(declared, indexes)
+        const overflow = (yield* this.build(inStore)).get(indexes.get(name)!.id)
+        if (overflow !== undefined) return yield* overflow
+      }
+      if (verifies) yield* this.verifyNewCode(indexes)
+      const index = indexes.get(name)!
+      // If the verification has failed, this process has another `of`, and would spoil the index for the others.
+      if (index.verified !== "none") yield* this.indexPending(index)
+    })
+  }
+}

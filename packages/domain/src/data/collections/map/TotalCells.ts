@@ -1,0 +1,222 @@
+/**
+ * The cells of one generation of a *total*: a count and a sum for each key. A total is an index whose cells are added
+ * up. So it is built, caught up, verified and dropped by the same code: `TotalCells` overrides only how `IndexCells`
+ * stores an entry. An entry's *suffix* is its key without the prefix of the map.
+ *
+ * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
+ * its entries, as it can an index cell. So each entry has a *share*, a cell that says what the entry has added.
+ *
+ * The invariants: the counters are always the sum of all shares, each entry has its right share or is pending, and no
+ * share outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
+ */
+import * as Result from "effect/Result"
+import { invalidInput } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { cellPrefix, type Generation } from "../../../core/commits/Generations.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import { Value } from "../../../core/values/Value.ts"
+import { decodeString, encodeString } from "../../../core/values/ValueCodec.ts"
+import { expiryOf } from "../../../core/values/ValueMetadata.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import { cannotIndex, IndexCells } from "./IndexCells.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
+import type { Keyed, Total } from "./MapTypes.ts"
+
+/** The value of a share cell: the entry's encoded total keys in sorted order, each followed by its encoded amount. */
+type Share = string
+
+/** The length of an encoded amount. All numbers have the same. */
+const amountLength = encodePart(0).length
+
+/**
+ * The counters and shares of a total. They need no `of`, so a process without the total can remove an entry from it.
+ */
+export class TotalCounters {
+  /** Prefix of the counts. The key of the total follows it. */
+  readonly counts: Key
+  /** Prefix of the sums. The key of the total follows it. */
+  readonly sums: Key
+  /** Prefix of the shares. The suffix of an entry follows it. */
+  readonly shares: Key
+
+  constructor(meta: Key, generation: Pick<Generation, "id" | "name">) {
+    this.counts = cellPrefix(meta, "totalCount", generation)
+    this.sums = cellPrefix(meta, "totalSum", generation)
+    this.shares = cellPrefix(meta, "totalShare", generation)
+  }
+
+  /** Returns the key of the sum that belongs to a count. */
+  sumKeyOf(countKey: Key): Key {
+    return this.sums + countKey.slice(this.counts.length)
+  }
+
+  read(tx: TxView, countKey: Key): Total {
+    return { count: tx.counter(countKey), sum: tx.counter(this.sumKeyOf(countKey)) }
+  }
+
+  /** Removes the counters of keys that no entry has. Writers can't do that, because they don't read the counters. */
+  removeEmpty(tx: TxView, countKeys: ReadonlyArray<Key>): void {
+    tx.prefetch(countKeys, [])
+    for (const countKey of countKeys) {
+      if (tx.counter(countKey) !== 0) continue
+      tx.delete(countKey)
+      tx.delete(this.sumKeyOf(countKey))
+    }
+  }
+
+  /** Replaces the share of an entry, and adds the difference to the counters. The empty share has no cell. */
+  setShare(tx: TxView, entrySuffix: Key, share: Share): void {
+    const shareKey = this.shares + entrySuffix
+    const old = shareAt(tx, shareKey)
+    if (old === share) return
+    const [before, after] = [amountsOf(old), amountsOf(share)]
+    for (const key of new Set([...before.keys(), ...after.keys()])) {
+      const count = Number(after.has(key)) - Number(before.has(key))
+      const sum = (after.get(key) ?? 0) - (before.get(key) ?? 0)
+      if (count !== 0) tx.add(this.counts + key, count)
+      if (sum !== 0) tx.add(this.sums + key, sum)
+    }
+    if (share === "") tx.delete(shareKey)
+    else tx.set(shareKey, new Value(encodeString(share, 0)))
+  }
+}
+
+const shareAt = (tx: TxView, shareKey: Key): Share => {
+  const stored = tx.get(shareKey)
+  return stored === undefined ? "" : decodeString(stored.bytes)
+}
+
+const amountsOf = (share: Share): ReadonlyMap<Key, number> => {
+  const amounts = new Map<Key, number>()
+  for (let start = 0; start < share.length;) {
+    const { next } = decodePart(share, start)
+    amounts.set(share.slice(start, next), decodePart(share, next).part as number)
+    start = next + amountLength
+  }
+  return amounts
+}
+
+/**
+ * One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount.
+ */
+class TotalCells<K, V> extends IndexCells<K, V> {
+  private readonly counters: TotalCounters
+  private readonly sum: Keyed<K, V>["sum"]
+
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
+    super(base, entryKey, generation, options)
+    this.counters = new TotalCounters(base.meta, generation)
+    this.sum = options.sum
+  }
+
+  override cellsOf(
+    tx: TxView,
+    cellKey: Key,
+    value: Value | undefined,
+    isNew = false
+  ): Result.Result<EntryCells, StoreError> {
+    // An entry expires without a commit, so the counters would be wrong from then on. A process without the total may
+    // have written it.
+    if (value === undefined || expiryOf(value) === undefined) return super.cellsOf(tx, cellKey, value, isNew)
+    return Result.fail(cannotIndex(cellKey, "it has a time to live, and a total can't count such an entry"))
+  }
+
+  protected override encode(value: V, key: K): ReadonlyArray<Key> {
+    const countKeys = super.encode(value, key)
+    const amount = this.sum === undefined || countKeys.length === 0 ? 0 : this.sum(value, key)
+    if (!Number.isSafeInteger(amount)) {
+      throw invalidInput(
+        `\`sum\` of the ${this.label} returns ${String(amount)}, which is not a safe integer. Nothing was written. Use a whole unit, such as cents`
+      )
+    }
+    // Adding 0 turns -0 into 0.
+    return countKeys.map((countKey) => countKey + encodePart(amount + 0))
+  }
+
+  protected override get needsEntryKey(): boolean {
+    return super.needsEntryKey || (this.sum !== undefined && this.sum.length !== 1)
+  }
+
+  protected override keyLengthOf(cell: Key): number {
+    return cell.length - amountLength
+  }
+
+  private shareOf(cells: EntryCells): Share {
+    return Array.from(cells, (cell) => cell.slice(this.cells.length))
+      .sort()
+      .join("")
+  }
+
+  override update(
+    tx: TxView,
+    cellKey: Key,
+    _old: Value | undefined,
+    _next: Value | undefined,
+    cells: EntryCells
+  ): void {
+    this.counters.setShare(tx, this.suffixOf(cellKey), this.shareOf(cells))
+  }
+
+  override store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
+    tx.prefetch(
+      entries.map(({ entrySuffix }) => this.counters.shares + entrySuffix),
+      []
+    )
+    // An entry that can't be counted gets the empty share. Such an entry makes reads fail, but only until it has
+    // expired. If its old share stayed, the reads would then return wrong numbers.
+    for (const { entrySuffix, found } of entries) {
+      this.counters.setShare(tx, entrySuffix, Result.isSuccess(found) ? this.shareOf(found.success) : "")
+    }
+  }
+
+  /** An entry has one record: its suffix, and then its share. */
+  override recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+    return [[entrySuffix, this.shareOf(cells)].join("")]
+  }
+
+  /**
+   * Sets the shares that a build has computed. An entry may have been removed since, and no share may outlive its
+   * entry. So this checks that each entry still exists. An entry that has merely changed is pending, and is corrected
+   * later.
+   */
+  override addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
+    const { items } = this.base
+    const pairs = records.map(split).filter(([, share]) => share !== "")
+    tx.prefetch(
+      pairs.flatMap(([entrySuffix]) => [items + entrySuffix, this.counters.shares + entrySuffix]),
+      []
+    )
+    for (const [entrySuffix, share] of pairs)
+      if (tx.get(items + entrySuffix) !== undefined) this.counters.setShare(tx, entrySuffix, share)
+  }
+
+  override lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const { shares } = this.counters
+    const pairs = records.map(split)
+    tx.prefetch(
+      pairs.map(([entrySuffix]) => shares + entrySuffix),
+      []
+    )
+    return pairs.filter(([entrySuffix, share]) => shareAt(tx, shares + entrySuffix) !== share).map(([each]) => each)
+  }
+}
+
+const split = (record: Key): readonly [entrySuffix: Key, share: Share] => {
+  const { next } = decodePart(record, 0)
+  return [record.slice(0, next), record.slice(next)]
+}
+
+/** Returns the amount of a total's record for each of its encoded keys. */
+export const amountsInRecord = (record: Key): ReadonlyMap<Key, number> => amountsOf(split(record)[1])
+
+/** Makes the cells of a generation of an index or a total. */
+export const openCells = <K, V>(
+  base: Collection<V>,
+  entryKey: KeyOf<K>,
+  generation: Generation,
+  options: Keyed<K, V>
+): IndexCells<K, V> => new (generation.isTotal === true ? TotalCells : IndexCells)(base, entryKey, generation, options)

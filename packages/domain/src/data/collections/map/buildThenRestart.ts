@@ -1,0 +1,27 @@
+/**
+ * Lets a transaction that needs an incomplete index wait for its build, and then start over. `MapIndexes.catchUp` calls
+ * it.
+ *
+ * The build changes what the attempt has read. Another fiber of the body may notice that before the build ends, and
+ * abort the attempt with a conflict. The caller's Schedule should not pay for Weft's own setup, so that conflict
+ * becomes a restart.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Attempt } from "../../../stm/kernel/Attempt.ts"
+import type { Restart } from "../../../stm/kernel/Ending.ts"
+import { inAttempt } from "../../../stm/run/currentAttempt.ts"
+
+type Build = Effect.Effect<void, StoreError, any>
+
+export const buildThenRestart = ({ root, transaction }: Attempt, build: Build, reason: string): Build => {
+  // If another fiber aborts the attempt, the end of the body interrupts the wait for the build. So `first` goes on
+  // waiting before the next attempt. If the build fails, that attempt runs into the error itself.
+  const restart: Restart = { _tag: "Restart", reason, first: Effect.ignore(build) }
+  let hasFailed = false
+  transaction.join({ onConflict: () => (transaction.attempt === root && !hasFailed ? restart : undefined) })
+  return build.pipe(
+    Effect.tapError(() => Effect.sync(() => (hasFailed = true))),
+    Effect.andThen(inAttempt((tx) => tx.restart(reason)))
+  )
+}

@@ -1,0 +1,122 @@
+/**
+ * Finds the *flaws* that the build of an index or a total would meet, and writes nothing. A flaw is a duplicate of a
+ * unique key, a sum that overflows, or an entry that can't be indexed. `indexProblems.ts` calls this for
+ * `Migrations.check`.
+ *
+ * Like the build, it reads the map in *runs*: as many entries as fit into memory (`indexPass.ts`). Each entry gives
+ * *records*, strings that say what the index must store for it. Duplicates and overflows involve entries of different
+ * runs, and the keys of a large map don't fit into memory. So the first pass keeps only hashes and one sum. If these
+ * show that there may be a flaw, a second pass finds the entries.
+ */
+import * as Effect from "effect/Effect"
+import * as Iterable from "effect/Iterable"
+import type { Key } from "../../../core/keys/Key.ts"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { formatEntry, type IndexCells } from "./IndexCells.ts"
+import { flawsAmong } from "./indexEntries.ts"
+import { type Indexes, inSteps, type Pace, readRun, recordsPerStep } from "./indexPass.ts"
+import { hashOf } from "./staleCells.ts"
+import { amountsInRecord } from "./TotalCells.ts"
+
+type Index = IndexCells<any, any>
+
+/** Most flaws of one index that a check lists. */
+export const maxListedFlaws = 10
+
+/**
+ * A hash of 52 bits. With that many, a million different keys almost never collide and cause a needless second pass.
+ */
+const longHashOf = (cell: Key): number => (murmur3(cell) >>> 0) * 2 ** 20 + (hashOf(cell) >>> 12)
+
+/** What the passes find for one index or total. */
+class Findings {
+  readonly flaws = new Set<string>()
+  private readonly index: Index
+  /** The hash of each unique key, in 8 bytes. */
+  private readonly hashes: Array<number> = []
+  /** For each hash that occurs twice, the suffixes of its entries. */
+  readonly sharers = new Map<number, Array<Key>>()
+  /**
+   * The sum of all amounts of a total, without their signs. If even this is a safe integer, no sum of a key overflows.
+   */
+  private magnitude = 0
+  private readonly sums = new Map<Key, number>()
+
+  constructor(index: Index) {
+    this.index = index
+  }
+
+  /** Takes a record in the first pass. */
+  summarize(record: Key): void {
+    const index = this.index
+    if (index.kind === "total") for (const [, amount] of amountsInRecord(record)) this.magnitude += Math.abs(amount)
+    else if (index.isUniqueCell(record)) this.hashes.push(longHashOf(index.splitRecord(record)[0]))
+  }
+
+  /** Ends the first pass. Returns whether the second one is needed. */
+  findSuspects(): boolean {
+    const sorted = Float64Array.from(this.hashes).sort()
+    for (let i = 1; i < sorted.length; i++) if (sorted[i] === sorted[i - 1]) this.sharers.set(sorted[i]!, [])
+    return this.sharers.size > 0 || !Number.isSafeInteger(this.magnitude)
+  }
+
+  /** Takes a record in the second pass. */
+  examine(record: Key): void {
+    const index = this.index
+    if (index.kind === "index") {
+      const [cell, entrySuffix] = index.splitRecord(record)
+      return void this.sharers.get(longHashOf(cell))?.push(entrySuffix)
+    }
+    for (const [key, amount] of amountsInRecord(record)) this.sums.set(key, (this.sums.get(key) ?? 0) + amount)
+  }
+
+  /** Ends the second pass. */
+  findOverflows(): void {
+    for (const [key, sum] of this.sums) {
+      if (Number.isSafeInteger(sum)) continue
+      this.flaws.add(
+        `Reads of the ${this.index.label} fail, because its sum for ${formatEntry(key)} is no safe integer. Correct or remove entries of that key, or let \`sum\` use a larger unit and raise \`version\``
+      )
+    }
+  }
+}
+
+/** Looks for the flaws of some indexes among about `maxEntries` entries. */
+export const dryBuild = Effect.fnUntraced(function* (
+  map: Indexes,
+  indexes: ReadonlyArray<Index>,
+  { maxEntries, pace }: { readonly maxEntries: number; readonly pace: Pace }
+) {
+  const found = new Map(indexes.map((index) => [index, new Findings(index)]))
+  // Entries change during a pass, and may have expired. So a transaction reads each suspect again before it counts as
+  // flawed.
+  const confirm = (index: Index, suspects: Iterable<Key>) => {
+    const { flaws } = found.get(index)!
+    return inSteps(map, flaws.size < maxListedFlaws ? suspects : [], pace, (tx, some) => {
+      for (const flaw of flawsAmong(index, tx, some)) flaws.add(flaw)
+      return flaws.size < maxListedFlaws
+    })
+  }
+  const pass = Effect.fnUntraced(function* (open: ReadonlyArray<Index>, visit: "summarize" | "examine") {
+    for (let [after, count, hasMore] = ["", 0, open.length > 0]; hasMore && count < maxEntries;) {
+      const run = yield* readRun(map, open, after, maxEntries - count, pace)
+      for (const { failed, index, records } of run.expected) {
+        const findings = found.get(index)!
+        for (const some of Iterable.chunksOf(records, recordsPerStep))
+          yield* pace(Effect.sync(() => some.forEach((record) => findings[visit](record))))
+        yield* confirm(index, failed)
+      }
+      after = run.last
+      count += run.count
+      hasMore = run.hasMore
+    }
+  })
+  yield* pass(indexes, "summarize")
+  const suspect = indexes.filter((index) => found.get(index)!.findSuspects())
+  yield* pass(suspect, "examine")
+  for (const [index, findings] of found) {
+    findings.findOverflows()
+    for (const entries of findings.sharers.values()) yield* confirm(index, entries)
+  }
+  return found
+})

@@ -1,0 +1,349 @@
+/**
+ * Indexes the *pending* entries of a map: those with a `todo` cell. A process without the index leaves such a cell for
+ * each entry that it changes. A build leaves one for each entry that it can't index, or that seems to share a unique
+ * key. Indexing the pending entries is called a *catch-up*. It runs before each read of the index, before each check of
+ * a unique key, and in the background.
+ *
+ * An entry's *suffix* is its key without the prefix of the map. `of` is the function of the index that gives an entry's
+ * index keys.
+ *
+ * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
+ * *flaw*:
+ * - An entry that shares a unique key is indexed anyway, and gets a `flaw` cell.
+ * - An entry whose index keys this process can't compute stays pending. Reads that it may belong to then fail,
+ *   instead of silently missing that entry.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import { undecodable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Range as CellRange } from "../../../core/commits/Commit.ts"
+import { splitIndexCell } from "../../../core/commits/Generations.ts"
+import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { format } from "../../../core/keys/KeyDecode.ts"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { limitsOf } from "../../../stm/kernel/refusals.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
+import { formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
+import type { IndexedEntry } from "./IndexedEntry.ts"
+import { rangeWithin, type Witness } from "./IndexRecords.ts"
+
+type Index = IndexCells<any, any>
+
+/** Entries that one step of a build or a catch-up reads. */
+export const maxBuildItems = 500
+
+/** Most writes that one transaction makes to index stored entries, unless a single entry needs more. */
+export const maxIndexWrites = 5_000
+
+/**
+ * How many changed entries an operation fetches at first. Their size is not known yet, and too many large entries would
+ * not fit into one response. Later fetches double.
+ */
+const firstChangedItems = 16
+
+/**
+ * Most pending entries that one step of a background catch-up indexes. The number is small because the store checks a
+ * range for each unique key, and other commits wait meanwhile.
+ */
+export const maxPendingPerStep = 100
+
+/** An entry that this process can't index. */
+export interface UnreadableEntry {
+  readonly entrySuffix: Key
+  readonly error: StoreError
+  /**
+   * The index cells that it should have. `undefined` if this process can't decode it, or `of` fails. The entry may then
+   * belong to the result of any read.
+   */
+  readonly cells: ReadonlyArray<Key> | undefined
+}
+
+export type OnUnreadable = (entry: UnreadableEntry) => void
+
+/** Whether so many entries are pending that an operation would need more than one fetch for them. */
+export const hasBacklog = (index: Index, tx: TxView): boolean =>
+  tx.peek(firstPending(index)).length >= firstChangedItems
+
+/** The error for an operation that needs the index keys of an entry that this process can't index. */
+export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
+  const { reason } = error
+  return undecodable(
+    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${withCure(error)}`,
+    {
+      ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
+      key: format(index.base.items + entrySuffix)
+    }
+  )
+}
+
+/**
+ * Returns the message of an error. If a newer release has written the value, the message says how to read it. After a
+ * rollback the operator may rather want to remove the value, so this adds how to do that.
+ */
+const withCure = ({ reason }: StoreError): string =>
+  reason._tag === "Undecodable" && reason.newerSchema !== undefined
+    ? `${reason.message}. Migrations.removeUnreadable removes all such values`
+    : reason.message
+
+const warned = new WeakMap<object, Set<string>>()
+
+/** Logs a warning if the transaction commits, once for each `owner` and `topic`. */
+export const warnOnce = (tx: TxView, owner: object, topic: string, message: () => string): void => {
+  const topics = warned.get(owner) ?? new Set<string>()
+  if (topics.has(topic)) return
+  warned.set(owner, topics)
+  const effect = Effect.suspend(() => {
+    if (topics.has(topic)) return Effect.void
+    topics.add(topic)
+    return Effect.logWarning(message())
+  })
+  tx.onCommit({ effect })
+}
+
+const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => {
+  const cellKey = index.base.items + entrySuffix
+  const value = tx.get(cellKey)
+  return {
+    entrySuffix,
+    isLive: value !== undefined && !index.base.isExpired(tx, value, cellKey),
+    found: index.cellsToRead(tx, cellKey, value)
+  }
+}
+
+/**
+ * Reads entries and computes their index cells. Stops before the cells would need more than `maxWrites`, but reads at
+ * least one entry.
+ *
+ * A step of a background catch-up runs again with fewer entries if it is too large. An operation of the user can't do
+ * that, so it must stop in time. Only such an operation passes `onUnreadable`. For it, the bytes of the entries count
+ * towards `maxWrites` too, at a rate that stops it after a quarter of the bytes that a request may have.
+ */
+const readEntries = (
+  index: Index,
+  tx: TxView,
+  entrySuffixes: ReadonlyArray<Key>,
+  maxWrites: number,
+  onUnreadable?: OnUnreadable
+) => {
+  const isStep = onUnreadable === undefined
+  const itemKeys = entrySuffixes.map((entrySuffix) => index.base.items + entrySuffix)
+  const bytesPerWrite = isStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
+  const entries: Array<IndexedEntry> = []
+  let writes = 0
+  let fetched = 0
+  let next = isStep ? itemKeys.length : firstChangedItems
+  for (const [i, entrySuffix] of entrySuffixes.entries()) {
+    if (i === fetched) {
+      // Fetches in growing parts. An import may have left all entries of the map pending, far more than this call
+      // will read.
+      const part = itemKeys.slice(i, (fetched += next))
+      tx.prefetch(part, [])
+      next = Math.min(2 * next, maxBuildItems)
+    }
+    const entry = readEntry(index, tx, entrySuffix)
+    if (entry.isLive && Result.isFailure(entry.found)) {
+      const cells = index.wantedCellsOf(tx, itemKeys[i]!, tx.get(itemKeys[i]!)!)
+      onUnreadable?.({ entrySuffix, error: entry.found.failure, cells })
+    }
+    // Each entry costs a write for each index cell, and one more to remove its `todo` cell. An entry that this
+    // transaction has made pending itself does not count against the limit, because no other transaction could index
+    // it.
+    if (Result.isSuccess(entry.found) && !tx.determines(index.changedEntries + entrySuffix)) {
+      writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
+    }
+    if (writes > maxWrites && entries.length > 0) break
+    entries.push(entry)
+  }
+  return entries
+}
+
+/**
+ * Returns a description of each flawed entry, by the entry's suffix. Must be called before the index cells of these
+ * entries are written.
+ */
+const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): ReadonlyMap<Key, string> => {
+  const live = entries.flatMap(({ entrySuffix, found, isLive }) =>
+    isLive && Result.isSuccess(found) ? [{ entrySuffix, cells: found.success }] : []
+  )
+  const flaws = new Map<Key, string>()
+  for (const { entrySuffix, found, isLive } of entries) {
+    if (!isLive || Result.isSuccess(found)) continue
+    const why = withCure(found.failure)
+    flaws.set(
+      entrySuffix,
+      `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, so the reads that may include it fail. ${why}`
+    )
+  }
+  if (!index.isUnique) return flaws
+  const uniqueCells = live.flatMap(({ cells, entrySuffix }) =>
+    index.uniqueAmong(cells).map((cell) => ({ cell, entrySuffix }))
+  )
+  const ranges = uniqueCells.map(({ cell }) => holdersOf(cell))
+  tx.prefetch(
+    uniqueCells.map(({ cell }) => cell),
+    [index.firstFlaw, ...ranges]
+  )
+  const entryKeyOf = (cell: Item) => index.base.items + splitIndexCell(cell, index.cells.length).entrySuffix
+  tx.prefetch(
+    ranges.flatMap((range) => tx.peek(range).map(entryKeyOf)),
+    []
+  )
+  const holders = new Map<Key, Key>()
+  for (const { cell, entrySuffix } of uniqueCells) {
+    const other = holders.get(cell) ?? index.otherHolder(tx, cell, entrySuffix)
+    holders.set(cell, entrySuffix)
+    if (other === undefined) continue
+    const both = `entries ${[other, entrySuffix].sort().map(formatEntry).join(" and ")}`
+    flaws.set(
+      entrySuffix,
+      `The unique ${index.label} has the same key for ${both}. A lookup of that key fails. Change or remove one`
+    )
+  }
+  return flaws
+}
+
+/**
+ * Indexes pending entries, records their flaws, and removes their `todo` cells. An entry that this process
+ * can't index stays pending.
+ */
+const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
+  const flaws = flawsOf(index, tx, entries)
+  index.store(tx, entries)
+  for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
+  for (const { entrySuffix, found } of entries) {
+    if (Result.isFailure(found)) continue
+    tx.delete(index.changedEntries + entrySuffix)
+    if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
+  }
+}
+
+const suffixesIn = (
+  tx: TxView,
+  prefix: Key,
+  after: Key | undefined,
+  limit?: number,
+  read: "range" | "peek" = "range"
+) =>
+  tx[read]({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit }).map(
+    ({ key }) => key.slice(prefix.length)
+  )
+
+/**
+ * Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more.
+ *
+ * A writer without the index keeps adding `todo` cells. If their range were in the read set, this step would conflict
+ * again and again until it got priority, and would then block that writer. So it only peeks at these cells. It
+ * conflicts only with the writers of the entries that it indexes.
+ */
+export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
+  const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
+  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
+  addChangedEntries(index, tx, entries)
+  return entrySuffixes.length === limit || entries.length < entrySuffixes.length
+    ? entries.at(-1)!.entrySuffix
+    : undefined
+}
+
+/**
+ * The range of the `todo` cells that `catchUp` reads first. It has a limit, because an import may have left one for
+ * each entry of the map.
+ */
+export const firstPending = (index: Index): CellRange => ({
+  start: index.changedEntries,
+  end: prefixEnd(index.changedEntries),
+  limit: maxIndexWrites + 1
+})
+
+/**
+ * Indexes all pending entries. Calls `onUnreadable` for each entry that this process can't index.
+ * Throws `outdatedIndex` if the work needs more than `maxWrites`.
+ */
+export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
+  const read = (limit: number | undefined): ReadonlyArray<IndexedEntry> => {
+    const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
+    if (entrySuffixes.length === 0) return []
+    if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
+    // Stay well below the store's limit of writes, because the operation also has writes of its own. Otherwise a store
+    // with a low limit would refuse the commit at each try.
+    const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
+    const entries = readEntries(index, tx, entrySuffixes, allowed, onUnreadable)
+    if (entries.length < entrySuffixes.length) throw outdatedIndex
+    // If the range was cut off by its limit, read it again without one.
+    return entries.length === limit ? read(undefined) : entries
+  }
+  const entries = read(firstPending(index).limit)
+  if (entries.length > 0) addChangedEntries(index, tx, entries)
+}
+
+/**
+ * Checks up to `limit` entries with a flaw cell again, beginning after the suffix `after`. Returns the flaws that still
+ * exist, and where to go on if there may be more. With `prune`, an entry that is no duplicate any more becomes the
+ * owner of its unique keys, and its flaw cell is deleted.
+ */
+export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {
+  const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
+  const entries = readEntries(index, tx, entrySuffixes, Infinity)
+  const flaws = flawsOf(index, tx, entries)
+  // An expired entry keeps its flaw cell. Without any flaw cell, its removal would not look for its cells as a
+  // duplicate.
+  const isMended = ({ entrySuffix, found, isLive }: IndexedEntry) =>
+    Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
+  const mended = prune ? entries.filter(isMended) : []
+  // Delete the flaw cells first, because `index.store` writes one again if the entry can't become the owner of a key.
+  for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
+  index.store(tx, mended)
+  return { flaws: [...flaws.values()], next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined }
+}
+
+/** Describes the flaws of some entries, whether they are indexed or not. Only reads. */
+export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArray<Key>): ReadonlyArray<string> => [
+  ...flawsOf(index, tx, readEntries(index, tx, entrySuffixes, Infinity)).values()
+]
+
+/**
+ * Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries are still pending.
+ */
+export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
+  flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
+
+/**
+ * Makes a *witness* of a stored entry: a hash of the index keys that this process's `of` gives it. A process with
+ * another `of` gets another hash, and so learns that it must not use the generation.
+ */
+export const witnessOf = (index: Index, tx: TxView, entrySuffix: Key): Witness => {
+  const { found } = readEntry(index, tx, entrySuffix)
+  // The prefix of the cells is left out, because it differs between generations.
+  const keys = Result.isSuccess(found) ? [...found.success].map((cell) => cell.slice(index.cells.length)).sort() : null
+  return { entrySuffix, version: tx.versionOf(index.base.items + entrySuffix), hash: murmur3(JSON.stringify(keys)) }
+}
+
+/** Compares this process's `of` with the witnesses of a generation, as far as their entries are unchanged. */
+export const compareWitnesses = (
+  index: Index,
+  tx: TxView,
+  witnesses: ReadonlyArray<Witness>
+): StoreError | undefined => {
+  tx.prefetch(
+    witnesses.map(({ entrySuffix }) => index.base.items + entrySuffix),
+    []
+  )
+  const other = witnesses.find(({ entrySuffix, hash, version }) => {
+    const cellKey = index.base.items + entrySuffix
+    if (tx.versionOf(cellKey) !== version || !index.canDecode(tx, cellKey, tx.get(cellKey)!)) return false
+    return witnessOf(index, tx, entrySuffix).hash !== hash
+  })
+  return other && index.differsAt(other.entrySuffix)
+}
+
+/** Compares the first and the last `limit` entries of a complete index with what this process's `of` returns. */
+export const compareSample = (index: Index, tx: TxView, limit: number): StoreError | undefined => {
+  if (limit === 0) return undefined
+  const ends = [false, true].map((reverse) => ({ ...rangeWithin(index.base.items), limit, reverse }))
+  tx.prefetch([], ends)
+  return index.compare(
+    tx,
+    ends.flatMap((range) => tx.range(range).map(({ key }) => index.suffixOf(key)))
+  )
+}

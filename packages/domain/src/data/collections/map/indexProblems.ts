@@ -1,0 +1,143 @@
+/**
+ * Finds what is wrong with the indexes and totals of a map, for `Migrations.check`. It only reads. `of` is the function
+ * of an index that gives an entry's index keys.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { type Generation, labelOf } from "../../../core/commits/Generations.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { readableFields } from "../../schema/keptFields.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { dryBuild, maxListedFlaws } from "./dryBuild.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
+import { type Declared, isDeclaredAlike, rangeWithin } from "./IndexRecords.ts"
+import { findDifferences, type Verification } from "./indexVerification.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
+import { openCells } from "./TotalCells.ts"
+
+type Index = IndexCells<any, any>
+type Indexes = MapIndexes<any, any>
+
+/** What is wrong with an index or a total. */
+export interface IndexProblem {
+  /**
+   * - `unbuilt`: requests that need it wait for its build.
+   * - `changed`: its `of` has changed without a new `version`, so it lacks entries or has too many.
+   * - `flawed`: entries share a unique key, overflow a sum, or can't be indexed.
+   * - `leftBehind`: it belongs to an earlier release, which won't know the keys of this release's values.
+   */
+  readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
+  readonly message: string
+  /**
+   * Set for a flaw in an index that a running release may have used already. Such a flaw is not new with this deploy,
+   * so it is no reason to stop the deploy.
+   */
+  readonly hasServed?: boolean
+}
+
+/** Lists the first flaws that the store knows of: among the pending entries, and the recorded duplicates. */
+const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
+  const ofChanged = (limit: number) => map.operation((tx) => flawsOfChanged(index, tx, limit))
+  const all = new Set(yield* inSmallSteps(maxBuildItems, ofChanged))
+  let after: Key | undefined
+  const step = inSmallSteps(maxBuildItems, (limit) => map.operation((tx) => checkFlaws(index, tx, after, limit, false)))
+  do {
+    const { flaws, next } = yield* step
+    for (const flaw of flaws) all.add(flaw)
+    after = next
+  } while (after !== undefined && all.size < maxListedFlaws)
+  return all
+})
+
+/** Returns the generation that a declared index has or would get. */
+const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
+  const { base, key, records } = map
+  const stored = yield* map.find(declared)
+  return yield* map.operation((tx) => {
+    const { code, definition, options } = declared
+    const index = stored ?? openCells(base, key, records.plan(tx, definition, code).generation, options)
+    const isReady = records.stateOf(tx, index.id) === "ready"
+    const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
+    const hasServed = isReady && records.definitionOf(tx, index.id)?.mayHaveFlaws !== true
+    const isDoubted = isReady && records.needsVerification(tx, index.id, declared)
+    return { declared, index, isReady, hasServed, isComplete, isDoubted }
+  })
+})
+
+const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
+  kind: "unbuilt",
+  message: `The ${label} is new or has changed, or follows a migration. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
+})
+
+/**
+ * Whether a generation of an earlier release may need a field that this release's migrations change. This process lacks
+ * that release's `of`. If its own has the same fingerprint, it watches which fields that reads of `limit` entries.
+ */
+const isLeftBehind = (
+  { base, records }: Indexes,
+  tx: TxView,
+  { id, name, state }: Generation,
+  own: ReadonlyArray<{ readonly declared: Declared<any, any>; readonly index: Index }>,
+  limit: number
+): boolean => {
+  const { declared, index } = own.find((each) => each.index.name === name) ?? {}
+  if (state === "dropping" || index?.id === id) return false
+  const stored = records.definitionOf(tx, id)!
+  return records.migrationsAfter(tx, id).some(({ codec, isBack }) => {
+    if (isBack === true) return false
+    if (stored.fields !== undefined && stored.isTotal !== true) return true
+    if (declared === undefined || !isDeclaredAlike(stored, declared.definition)) return true
+    if (stored.verifiedCode?.includes(declared.codeWithoutMigrations) !== true) return true
+    const sample = tx.peek({ ...rangeWithin(base.items), limit })
+    return (
+      sample.length === 0 ||
+      !sample.every((item) => index!.needsOnly(tx, item, readableFields(codec, base.codec!.shape)))
+    )
+  })
+}
+
+const leftBehind = ({ base }: Indexes, generation: Generation): IndexProblem => ({
+  kind: "leftBehind",
+  message:
+    `An earlier release has the ${labelOf(base.name, generation)}, which may need a field that this release changes. ` +
+    `If so, it won't know the keys of this release's values. From the first such value on, all its reads of that ${generation.isTotal === true ? "total" : "index"} fail${generation.isUnique ? ", and so do its writes of new keys" : ""}. ` +
+    "To run both releases, or to roll back, make sure that the earlier one has a Migrations.migrationBack"
+})
+
+/**
+ * Returns the problems of a map's declared indexes. It compares the built ones with their entries, and makes a dry run
+ * of the build for those that lack entries.
+ */
+export const findProblems = Effect.fnUntraced(function* <E, R>(
+  map: Indexes,
+  verification: Verification<E, R>
+): Effect.fn.Return<ReadonlyArray<IndexProblem>, StoreError | E, any> {
+  const { base, declared, records } = map
+  if (declared.length === 0 && base.registration.migrations.length === 0) return []
+  const all = yield* Effect.forEach(declared, (each) => inspect(map, each))
+  const fitting = (isWanted: (each: (typeof all)[number]) => boolean) =>
+    all.filter((each) => each.index.mismatch === undefined && isWanted(each)).map(({ index }) => index)
+  const doubted = fitting(({ isDoubted }) => isDoubted)
+  const differences = yield* findDifferences(map, doubted, verification)
+  const incomplete = fitting(({ isComplete }) => !isComplete)
+  const dry = yield* dryBuild(map, incomplete, verification)
+  const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
+  const problems: Array<IndexProblem> = []
+  for (const { index, isReady, hasServed } of all) {
+    if (!isReady && size > 0) problems.push(unbuilt(index, size))
+    const [missing] = differences.get(index) ?? []
+    const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
+    if (mismatch !== undefined) {
+      problems.push({ kind: "changed", message: mismatch.reason.message })
+      continue
+    }
+    const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
+    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, hasServed })
+  }
+  const left = yield* inSmallSteps(maxBuildItems, (limit) =>
+    map.operation((tx) => records.list(tx).filter((each) => isLeftBehind(map, tx, each, all, limit)))
+  )
+  return [...problems, ...left.map((generation) => leftBehind(map, generation))]
+})

@@ -1,0 +1,259 @@
+/**
+ * Lists, checks, completes, mends and drops the stored indexes of a map. `Migrations` (`check`, `layerCheck` and
+ * `migrate`), `DMap.storedIndexes` and `DMap.dropUnusedIndexes` call it.
+ *
+ * A *flaw* is a stored entry that violates an index, such as a duplicate of a unique key. To *mend* an index is to
+ * build it anew, because other code has computed its cells. `of` is the function that gives an entry's index keys.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { mismatchOf } from "../../schema/Comparison.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { onlyOutside } from "../../../stm/run/onlyOutside.ts"
+import { outsideTransactions } from "../../../stm/run/outsideTransactions.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
+import type { Pace, Work } from "./indexPass.ts"
+import { findProblems, type IndexProblem } from "./indexProblems.ts"
+import type { Declared } from "./IndexRecords.ts"
+import { findDifferences, markVerified, type Verification, replace } from "./indexVerification.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
+import type { StoredIndex } from "./MapTypes.ts"
+import { removeStaleCells } from "./staleCells.ts"
+import { removeEmptyKeys } from "./totalReads.ts"
+
+/** Most cells that one transaction removes when an index is dropped. */
+const maxDroppedCells = 1_024
+
+/**
+ * Most catch-ups before a process begins to serve. It can't wait until no entry is pending, because flawed entries stay
+ * pending.
+ */
+const maxDrainPasses = 4
+
+/** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
+const maxReplacements = 2
+
+/**
+ * The upkeep of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
+ * transaction.
+ */
+export class IndexUpkeep {
+  private readonly indexes: MapIndexes<any, any>
+
+  constructor(indexes: MapIndexes<any, any>) {
+    this.indexes = indexes
+  }
+
+  private listIn(tx: TxView): ReadonlyArray<StoredIndex> {
+    const { declared, records } = this.indexes
+    const used = declared.map((each) => records.find(tx, each)?.id)
+    return records.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
+      id,
+      name,
+      version,
+      isUnique,
+      isTotal: isTotal === true,
+      state,
+      isUsed: used.includes(id),
+      ...(state === "building" && { indexed: records.progressOf(tx, { id, name })?.count ?? 0 })
+    }))
+  }
+
+  /** Lists the indexes that the store has. Only reads. */
+  get list(): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    return outsideTransactions(this.indexes.operation((tx) => this.listIn(tx)))
+  }
+
+  /**
+   * Drops the stored indexes that this process does not use, or only the index with this `id`. Returns the dropped
+   * indexes.
+   */
+  dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    return this.drop((_, each) => id === undefined || each === id)
+  }
+
+  /**
+   * Drops the indexes that were built by processes without this process's migrations. After `migrate`, such processes
+   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has
+   * replaced.
+   */
+  get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
+    const { records } = this.indexes
+    return this.drop((tx, id) => records.stateOf(tx, id) === "dropping" || records.isBeforeMigration(tx, id))
+  }
+
+  private drop(
+    isSelected: (tx: TxView, id: number) => boolean
+  ): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    const indexes = this.indexes
+    return Effect.gen({ self: this }, function* () {
+      const unused = yield* indexes.operation((tx) => {
+        const found = this.listIn(tx).filter((each) => !each.isUsed && isSelected(tx, each.id))
+        for (const each of found) indexes.records.setState(tx, each.id, "dropping")
+        return found
+      })
+      for (const each of unused) {
+        const step = inSmallSteps(maxDroppedCells, (limit) =>
+          indexes.operation((tx) => indexes.records.dropStep(tx, each.id, limit))
+        )
+        while (!(yield* step)) yield* Effect.yieldNow
+      }
+      return unused
+    }).pipe((self) => Effect.andThen(onlyOutside("Dropping an index"), outsideTransactions(self)))
+  }
+
+  /** Deletes the flaw cells of the entries that are no duplicates any more. */
+  private pruneFlaws(index: IndexCells<any, any>): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      let after: Key | undefined
+      const step = inSmallSteps(maxBuildItems, (limit) =>
+        this.indexes.operation((tx) => checkFlaws(index, tx, after, limit, true).next)
+      )
+      do after = yield* step
+      while (after !== undefined)
+    })
+  }
+
+  /** Compares the declared indexes with the store. Only reads. */
+  problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
+    return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
+  }
+
+  /**
+   * For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether the
+   * map declares any index or total.
+   */
+  get untilReady(): Work<boolean> {
+    const indexes = this.indexes
+    if (indexes.declared.length === 0) return Effect.succeed(false)
+    const open = indexes.base.operation("open", () => {})
+    return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
+  }
+
+  /**
+   * For `migrate` with `ahead`: builds the indexes before their release is deployed. Until the deploy, the running
+   * release may write entries that violate them. So the new indexes get `mayHaveFlaws`, and `layerCheck` then refuses
+   * to start the release if it finds a flaw.
+   */
+  get buildAhead(): Work<void> {
+    const indexes = this.indexes
+    return Effect.gen({ self: this }, function* () {
+      const readyBefore = (yield* this.list).filter(({ state }) => state === "ready").map(({ id }) => id)
+      yield* this.untilReady
+      yield* indexes.operation((tx) => {
+        for (const { id, isUsed } of this.listIn(tx))
+          if (isUsed && !readyBefore.includes(id)) indexes.records.amend(tx, id, { mayHaveFlaws: true })
+      })
+    })
+  }
+
+  /**
+   * For a `layerCheck` that has passed. The release now serves, so a flaw that appears later must not keep its
+   * processes from restarting. Clears `mayHaveFlaws`, and indexes the pending entries.
+   */
+  get accept(): Work<unknown> {
+    const indexes = this.indexes
+    if (indexes.declared.length === 0) return Effect.void
+    const forget = indexes.operation((tx) => {
+      for (const { id, isUsed } of this.listIn(tx))
+        if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
+    })
+    return indexes.ifAllowed(Effect.andThen(forget, this.drainPending))
+  }
+
+  /**
+   * Indexes the pending entries before the process serves. The running release has left them during the checks, and
+   * leaves more during each pass. The first request would otherwise have to index them all.
+   */
+  private get drainPending(): Work<void> {
+    const indexes = this.indexes
+    const hasAnyBacklog = indexes.operation((tx) =>
+      indexes.declared
+        .flatMap(({ definition }) => indexes.usedIn(tx, definition.name) ?? [])
+        .some((index) => hasBacklog(index, tx))
+    )
+    return Effect.gen(function* () {
+      for (let pass = 0; pass < maxDrainPasses && (yield* hasAnyBacklog); pass++)
+        yield* indexes.untilComplete(indexes.declared)
+    })
+  }
+
+  /**
+   * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have
+   * changed.
+   *
+   * In the indexes of the previous release, `migrate` does not mark the rewritten entries as pending, because that
+   * would double its cost. Usually that is right: either that release can't read the new values, or its `migrationBack`
+   * gives them the same index keys as before. In case it gives other keys, this sets `isOnTrial` on those indexes. A
+   * process that starts later then verifies them.
+   */
+  get prepare(): Effect.Effect<void, StoreError, any> {
+    const { complete, records } = this.indexes
+    const doubtEarlier = this.indexes.operation((tx) => {
+      for (const { id, isUsed } of this.listIn(tx))
+        if (!isUsed && records.isBeforeMigration(tx, id)) records.amend(tx, id, { isOnTrial: true })
+    })
+    return outsideTransactions(Effect.andThen(complete, doubtEarlier))
+  }
+
+  /**
+   * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that differ. Removes
+   * stale cells, the records of mended flaws, and the empty keys of totals.
+   */
+  mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
+    const indexes = this.indexes
+    return Effect.gen({ self: this }, function* () {
+      // A new generation is verified, too. An interrupted call with other code may have built a part of it.
+      for (let [open, replaced] = [indexes.declared, 0]; open.length > 0; replaced++) {
+        yield* indexes.complete
+        const used = yield* indexes.operation((tx) =>
+          open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
+        )
+        const doubted = yield* indexes.operation((tx) =>
+          used.filter(
+            ({ id, mismatch }, i) => mismatch !== undefined || indexes.records.needsVerification(tx, id, open[i]!)
+          )
+        )
+        const found = yield* findDifferences(indexes, doubted, verification)
+        const again: Array<Declared<any, any>> = []
+        for (const [i, index] of used.entries()) {
+          const [declared, missing] = [open[i]!, doubted.includes(index) ? found.get(index) : []]
+          if (index.mismatch === undefined && missing?.[0] === undefined) {
+            if (missing !== undefined) yield* this.tidy(index, declared, verification)
+            continue
+          }
+          if (replaced === maxReplacements) return yield* neverAgrees(index)
+          yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
+          yield* replace(indexes, declared, index, missing ?? [])
+          again.push(declared)
+        }
+        open = again
+      }
+    }).pipe(outsideTransactions)
+  }
+
+  /** Records that an index fits this code, and removes what it no longer needs. */
+  private tidy(
+    index: IndexCells<any, any>,
+    declared: Declared<any, any>,
+    { pace }: { readonly pace: Pace }
+  ): Work<void> {
+    const indexes = this.indexes
+    return Effect.gen({ self: this }, function* () {
+      yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
+      yield* indexes.indexPending(index)
+      yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
+      yield* this.pruneFlaws(index)
+    })
+  }
+}
+
+const neverAgrees = ({ base, label }: IndexCells<any, any>): StoreError =>
+  mismatchOf(
+    base.name,
+    `The ${label} was built anew, and lacks entries again. Reads of it may miss them. ` +
+      "Its `of` must always return the same keys for an entry. Correct it, or stop the processes that have another one, and run Migrations.migrate again"
+  )

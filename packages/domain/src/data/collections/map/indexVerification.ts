@@ -1,0 +1,306 @@
+/**
+ * Verifies indexes: compares every entry of their map with the index cells. The cells depend on code: on `of`, which
+ * gives an entry's index keys, and on the migrations. The store can't compare code, so only a verification notices for
+ * certain that this code has changed without a new `version`. `Migrations.check` and `migrate` verify each index that has
+ * such code.
+ *
+ * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. The text
+ * mostly changes without a change of meaning, as by a bundler. So the process compares only a sample before it uses the
+ * index, and the rest in the background.
+ *
+ * An entry's *suffix* is its key without the prefix of the map.
+ *
+ * A verification reads in many short transactions. These need not see one version, because writers keep the invariants
+ * of `IndexCells.ts` for the entries that they change.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Base64Url from "effect/encoding/Base64Url"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { fromBytes, type Key, toBytes } from "../../../core/keys/Key.ts"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { fieldOf } from "../../../core/values/Shape.ts"
+import { thenPause } from "../../../stm/store/thenPause.ts"
+import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { build } from "./indexBuild.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import { maxBuildItems, witnessOf } from "./indexEntries.ts"
+import { type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
+import { areKept, type Declared, jsonOf, jsonValue, rootsOf } from "./IndexRecords.ts"
+import type { Keyed } from "./MapTypes.ts"
+import { Checksums, surplusPages } from "./staleCells.ts"
+import { openCells } from "./TotalCells.ts"
+
+type Index = IndexCells<any, any>
+
+/** The indexes that a process uses, each with its declaration. */
+export type Chosen = ReadonlyMap<Index, Declared<any, any>>
+
+/** How far the comparison of an index with its map has come. The index has all entries up to `cursor`. */
+export interface IndexProgress {
+  readonly collection: string
+  readonly index: string
+  /** Entries that this call has compared. */
+  readonly compared: number
+  /** Entries of the map, at the last step. */
+  readonly size: number
+  /** Pass it in `resumeAt` to go on from here. */
+  readonly cursor: string
+}
+
+/** Options of the comparison of indexes with their maps. */
+export interface VerificationOptions<E, R> {
+  /** Runs for each index after the first 500 entries, and then at growing intervals of up to 8 MiB of index cells. */
+  readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /**
+   * The last `cursor` of each index, from an earlier call with the same code. That index is compared from there on. A
+   * cursor of an index that was built anew since is ignored.
+   */
+  readonly resumeAt?: ReadonlyArray<string> | undefined
+}
+
+export interface Verification<E, R> extends VerificationOptions<E, R> {
+  /** The comparison of an index ends after about so many entries. */
+  readonly maxEntries: number
+  readonly pace: Pace
+}
+
+/**
+ * If the caller wants progress reports, the first run has one page, and each further run is this many times as long.
+ */
+const runGrowth = 4
+
+/**
+ * Most witnesses that a generation records. A *witness* is an entry that shows a difference between two versions of
+ * `of`.
+ */
+const maxWitnesses = 8
+
+/**
+ * A verification has two phases. First it goes through the entries, to find cells that the index lacks. Then it goes
+ * through the index, to find cells that are too many. A position in the second phase begins with this byte, which no
+ * entry's suffix begins with.
+ */
+const inIndex = "\xff"
+
+/**
+ * Returns the furthest position that `cursors` have for an index, or `""` for the start. A cursor is the prefix of the
+ * generation's cells, followed by a position. In the first phase, that is the suffix of the last entry compared.
+ */
+const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
+  cursors
+    .map((cursor) => fromBytes(Result.getOrElse(Base64Url.decode(cursor), () => new Uint8Array())))
+    .filter((key) => key.startsWith(index.cells))
+    .map((key) => key.slice(index.cells.length))
+    .reduce((a, b) => (a < b ? b : a), "")
+
+/**
+ * Returns for each index the suffixes of some entries that lack cells, or have too many. The list is empty if the index
+ * fits. An index has no list if it is not `ready`, or if the comparison has stopped at `maxEntries`.
+ */
+export const findDifferences = Effect.fnUntraced(function* <E, R>(
+  map: Indexes,
+  indexes: ReadonlyArray<Index>,
+  { maxEntries, onIndexProgress, pace, resumeAt = [] }: Verification<E, R>
+): Effect.fn.Return<ReadonlyMap<Index, ReadonlyArray<Key>>, StoreError | E, any> {
+  const found = new Map<Index, ReadonlyArray<Key>>()
+  const isReady = (tx: TxView, { id }: Index) => map.records.stateOf(tx, id) === "ready"
+  const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
+  let open = yield* stillOpen
+  // The checksums serve to find surplus cells. A total needs none: it has one share per entry, so it can't have too
+  // many.
+  const sums = new Map(open.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
+  // If an index is known to differ, ignore its cursor. The cursor may be past the entries that show the difference.
+  const startOf = (index: Index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")
+  let [after = ""] = open.map(startOf).sort()
+  let compared = 0
+  const report = Effect.fnUntraced(function* ({ cells, name }: Index, position: Key) {
+    if (onIndexProgress === undefined) return
+    const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
+    const cursor = Base64Url.encode(toBytes(cells + position))
+    yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
+  })
+  const surplusOf = (index: Index, expected: Checksums) => {
+    const from = startOf(index).startsWith(inIndex) ? startOf(index).slice(inIndex.length) : undefined
+    return surplusPages(map, index, expected, pace, from).pipe(
+      Stream.takeUntil(({ result }) => result.length > 0),
+      Stream.tap(({ next, result }) => (next && result.length === 0 ? report(index, inIndex + next) : Effect.void)),
+      Stream.flatMap(({ result }) => Stream.fromArray(result)),
+      Stream.runCollect
+    )
+  }
+  let length = onIndexProgress === undefined ? Infinity : maxBuildItems
+  for (; open.length > 0 && compared < maxEntries; length *= runGrowth) {
+    const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
+    for (const { failed, index, records } of run.expected) {
+      const summed = sums.get(index)?.adding(records) ?? records
+      const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
+        if (!isReady(tx, index)) return false
+        const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
+        if (missing.length > 0) found.set(index, missing)
+        return missing.length === 0
+      }
+      yield* inSteps(map, failed, pace, compareAgain)
+      yield* inSteps(map, summed, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
+    }
+    compared += run.count
+    after = run.last
+    open = yield* stillOpen
+    if (run.count > 0) for (const index of open) yield* report(index, after)
+    if (run.hasMore) continue
+    for (const index of open.splice(0))
+      found.set(index, sums.has(index) ? yield* surplusOf(index, sums.get(index)!) : [])
+  }
+  return found
+})
+
+/**
+ * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
+ * not cover the functions that they call.
+ */
+const codeOf = (functions: ReadonlyArray<unknown>): number =>
+  murmur3(
+    functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
+  )
+
+/** Returns what code the cells of an index depend on. */
+export const codeOfIndex = ({ codec, registration }: Indexes["base"], { fields, of, sum }: Keyed<any, any>) => {
+  const { shape } = codec!
+  const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
+  const roots = functions.length === 0 ? rootsOf(fields!) : undefined
+  const migrations = registration.migrations.filter((each) => !areKept(roots, each.shape, shape)).map(({ up }) => up)
+  const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
+  return {
+    roots,
+    hasCode: roots === undefined || migrations.length > 0 || roots.some(isTransformed),
+    code: codeOf([...functions, ...migrations]),
+    codeWithoutMigrations: codeOf(functions)
+  }
+}
+
+/** Changes the records of indexes, if this process may write. */
+const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
+
+/**
+ * Trusts an index from now on. Tells the store, so that the next process with one of these codes needs no verification.
+ */
+export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<number>): Work<void> => {
+  index.verified = "all"
+  return tryToRecord(map, (tx) => {
+    map.records.setVerified(tx, index.id, codes)
+    if (map.records.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined) tx.delete(index.progress)
+  })
+}
+
+/**
+ * Returns the `ready` indexes that are in the state `verified`, and that the store has not verified for their code.
+ * Those that it has verified meanwhile get the state `all`.
+ */
+const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
+  const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
+  if (wanted.length === 0) return []
+  const found = yield* map.operation((tx) =>
+    wanted
+      .filter(({ id }) => map.records.stateOf(tx, id) === "ready")
+      .map((index) => ({ index, isKnown: map.records.isVerifiedFor(tx, index.id, chosen.get(index)!.code) }))
+  )
+  for (const { index, isKnown } of found) if (isKnown) index.verified = "all"
+  return found.filter(({ isKnown }) => !isKnown).map(({ index }) => index)
+})
+
+/** Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. */
+export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
+  const indexes = yield* withNewCode(map, chosen, "none")
+  if (indexes.length === 0) return
+  const found = yield* findDifferences<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
+  for (const index of indexes) {
+    const missing = found.get(index)
+    if (missing === undefined) {
+      // The sample fits, but the map has more entries. This process now begins to write to the index. Its code may
+      // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
+      // the next process verify it.
+      yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { isOnTrial: true }))
+      index.verified = "sample"
+    } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
+    else yield* markVerified(map, index, [chosen.get(index)!.code])
+  }
+})
+
+/** How far the verification for a fingerprint is. */
+type Progress = readonly [code: number, cursor: string]
+
+/**
+ * Compares all entries with the indexes that only a sample has verified so far, and stops those that differ. The
+ * progress is kept in the store, so the verification ends even if each process lives only for a short time.
+ */
+export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
+  const indexes = yield* withNewCode(map, chosen, "sample")
+  const resumeAt = yield* map.operation((tx) =>
+    indexes.flatMap((index) => {
+      const stored = map.records.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
+      const progress = stored && (jsonOf(stored) as Progress)
+      return progress?.[0] === chosen.get(index)!.code ? [progress[1]] : []
+    })
+  )
+  const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
+    tryToRecord(map, (tx) => {
+      const index = indexes.find((each) => each.name === name)!
+      if (map.records.stateOf(tx, index.id) !== "ready") return
+      tx.set(index.progress, jsonValue([chosen.get(index)!.code, cursor] satisfies Progress))
+    })
+  const found = yield* findDifferences(map, indexes, {
+    maxEntries: Infinity,
+    pace: thenPause,
+    resumeAt,
+    onIndexProgress
+  })
+  for (const [index, [differing]] of found) {
+    const { code } = chosen.get(index)!
+    yield* differing === undefined ? markVerified(map, index, [code]) : stop(map, index, code, differing)
+  }
+})
+
+/**
+ * Stops using an index that differs from this process's code. This process has already written to it, so the store is
+ * told that the index may not fit any other code either.
+ */
+const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: number, entrySuffix: Key) {
+  const mismatch = (index.mismatch = index.differsAt(entrySuffix))
+  yield* tryToRecord(map, (tx) => map.records.setRefuted(tx, index.id, code, entrySuffix))
+  const { engine }: StoreShape = yield* map.base.store
+  engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
+  yield* Effect.logError(
+    `The ${index.label} is stopped. Until now, its reads may have been wrong${index.isUnique ? ", and writes may have added duplicates" : ""}. From now on they fail with: ${mismatch.reason.message}`
+  )
+})
+
+/**
+ * Replaces a generation that lacks the entries `missing`. It builds a new one beside it, and then marks the old one as
+ * `dropping`, which makes all processes open the index again. Adding the missing cells to the old generation would be
+ * cheaper. But a running process with the other `of` would never notice that, and would spoil the index again.
+ */
+export const replace = Effect.fnUntraced(function* (
+  indexes: Indexes,
+  { code, definition, options }: Declared<any, any>,
+  old: Index,
+  missing: ReadonlyArray<Key>
+): Effect.fn.Return<void, StoreError, any> {
+  const { base, key, records } = indexes
+  const generation = yield* indexes.operation((tx) => {
+    if (records.stateOf(tx, old.id) !== "ready") return undefined
+    const present = missing.slice(0, maxWitnesses).filter((each) => tx.get(base.items + each) !== undefined)
+    const witnesses = present.map((entrySuffix) => witnessOf(old, tx, entrySuffix))
+    return records.replacementOf(tx, old.id) ?? records.add(tx, definition, code, { id: old.id, witnesses })
+  })
+  if (generation === undefined) return
+  const index = openCells(base, key, generation, options)
+  if (yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))) index.verified = "all"
+  const overflow = (yield* build(indexes, [index])).get(index.id)
+  if (overflow !== undefined) return yield* overflow
+  yield* indexes.operation((tx) => {
+    if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")
+  })
+})

@@ -1,0 +1,24 @@
+/** Words the errors of `IndexCells.ts` that say why an entry can't have its keys in an index or a total. */
+import { limitExceeded } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { format, formatEntry } from "../../../core/keys/KeyDecode.ts"
+import type { Keyed } from "./MapTypes.ts"
+
+/** Names only what the user has declared. An index by fields has no `of` of the user. */
+export const whyNoKeys = (kind: "index" | "total", { fields }: Keyed<any, any>): string => {
+  if (fields === undefined)
+    return kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
+  return `its fields ${JSON.stringify(fields)} give no valid key${kind === "total" ? ", or `sum` fails for it" : ""}`
+}
+
+export const tooLongTogether = (length: number, max: number): string =>
+  `its key and its index key are too long together (${length} bytes, and keyBytes is ${max})`
+
+/** `label` names the index. */
+export const indexKeyTooLong = (label: string, cellKey: Key, length: number, max: number): StoreError =>
+  limitExceeded(
+    `The ${label} can't take ${formatEntry(cellKey)}: ${tooLongTogether(length, max)}. Nothing was written. ` +
+      "Shorten the indexed value, or declare the index by `key` and `of`, and return a hash or the beginning of that value",
+    { limit: "keyBytes", max, actual: length, key: format(cellKey) }
+  )

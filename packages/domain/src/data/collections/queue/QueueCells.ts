@@ -1,0 +1,473 @@
+/**
+ * Reads and writes the items of a queue in the store. The functions are synchronous and run inside a transaction.
+ *
+ * An offer appends without reading, so offers don't conflict. A take reads up to the last item that it returns, so it
+ * conflicts only with other takes. A bounded queue reserves capacity before each offer. The keys are the same with and
+ * without a capacity.
+ *
+ * A queue has four sections, each with its own prefix: items that are available, delayed, in flight (taken, but not
+ * acknowledged), and dead letters.
+ *
+ * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
+ * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
+ */
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd, type Stamp, successor } from "../../../core/keys/Key.ts"
+import { encodePart, stampLength } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import type { MoveBack, RequeueItem } from "../../../core/sessions/SessionCells.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import * as ValueMetadata from "../../../core/values/ValueMetadata.ts"
+import type { Chore } from "../../../stm/client/DueWork.ts"
+import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
+import { nextPageLength } from "../../../stm/store/scan.ts"
+import { checkRoomToGrow, limitsOf } from "../../../stm/kernel/refusals.ts"
+import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { committedStamp } from "../../../stm/run/ownWrites.ts"
+import { waitInQueue } from "../../../stm/run/waits.ts"
+import { type Collection, isExpiredNow } from "../base/Collection.ts"
+import { ShardedCapacity } from "../base/ShardedCapacity.ts"
+import { backoffAfterInterruption } from "./leases/interruptions.ts"
+
+/** Bytes of a number in a key. */
+const numberLength = 9
+
+/**
+ * Delayed items are sorted by time, not by priority. So a take from a priority queue reads up to this many due items,
+ * and sorts them. If more are due, it chooses among those that were due first.
+ */
+const maxDueItems = 256
+
+/** A take reads the delayed items up to the next multiple of this many milliseconds. `findDue` says why. */
+const dueStepMillis = 50
+
+/** Most items at the front of each section that an eviction looks at. */
+export const maxEvictedItems = 256
+
+/** Least time between two searches for expired items because the queue is full, in milliseconds. */
+const fullSearchMillis = 60_000
+
+/**
+ * What `findExpired` returns: the keys of expired items, the next expiry time, and the ranges that are left to search.
+ */
+interface ExpiredItems {
+  readonly keys: ReadonlyArray<Key>
+  readonly next: number
+  readonly unseen: ReadonlyArray<Range>
+}
+
+/** Reads a range of items, and may leave some out. */
+type Read = (range: Range) => ReadonlyArray<Item>
+
+/** Key prefixes and single cells of one queue. */
+export class QueueCells {
+  /** Prefix of the keys of available items. */
+  readonly items: Key
+  readonly itemsEnd: Key
+  /** Prefix of the keys of delayed items: `(name, false, "delayed", dueMillis, stamp)`. */
+  readonly delayed: Key
+  /** Prefix of the keys of items that were taken, but not acknowledged. */
+  readonly inFlight: Key
+  /**
+   * Prefix of the items that are between the two commits of an allotment (`QueueAllotments.ts`). It lies within
+   * `inFlight`.
+   */
+  readonly allotted: Key
+  /** Prefix of the keys of dead letters. */
+  readonly dead: Key
+  /** Key of the counter of items in flight and dead letters. */
+  readonly taken: Key
+  /** Counts the items of all sections. */
+  readonly capacity: ShardedCapacity
+  readonly maxDeliveries: number
+  /**
+   * A chore that is scheduled when a take waits. If any item of this queue is in flight, it makes this process watch
+   * for dead sessions, whose items must be requeued (`observeHandlers` in `makeQueue.ts`).
+   */
+  observing: Chore | undefined = undefined
+  private readonly base: Collection<any>
+  /** Backoff in milliseconds after the given number of deliveries. */
+  private readonly backoffMillis: (deliveries: number) => number
+  private readonly first: "lowest" | "highest" | undefined
+  /** When the queue was last full and a search for expired items began, for each engine. */
+  private readonly searchedMillis = new WeakMap<object, number>()
+
+  /** `first` says which priority a priority queue takes first, and is `undefined` for a plain queue. */
+  constructor(
+    base: Collection<any>,
+    capacity: number | undefined,
+    maxDeliveries: number,
+    backoffMillis: (deliveries: number) => number,
+    first?: "lowest" | "highest"
+  ) {
+    this.base = base
+    this.items = base.items
+    this.itemsEnd = prefixEnd(base.items)
+    this.delayed = base.index + encodePart("delayed")
+    this.inFlight = base.index + encodePart("inFlight")
+    this.allotted = this.inFlight + encodePart("claimed")
+    this.dead = base.index + encodePart("dead")
+    this.taken = base.meta + encodePart("taken")
+    this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
+    this.maxDeliveries = maxDeliveries
+    this.backoffMillis = backoffMillis
+    this.first = first
+  }
+
+  /** Returns the number of available and delayed items. */
+  size(tx: TxView): number {
+    return this.capacity.count(tx) - tx.counter(this.taken)
+  }
+
+  /** Reserves capacity for up to `count` items. Returns for how many. */
+  reserve(tx: TxView, count: number): number {
+    const reserved = this.capacity.reserve(tx, count)
+    if (reserved < count) this.evictFromFullQueue(tx)
+    return reserved
+  }
+
+  /**
+   * Called when an offer finds the queue full. Expired items may take up the capacity, and if the process that offered
+   * them has died, no running process knows of them. So this schedules a search for expired items, at most once in
+   * `fullSearchMillis`. If the offer waits, it wakes when the next search is allowed.
+   */
+  private evictFromFullQueue(tx: TxView): void {
+    const now = tx.nowMillis()
+    const before = this.searchedMillis.get(tx.store) ?? Number.NEGATIVE_INFINITY
+    if (Math.abs(now - before) < fullSearchMillis) {
+      tx.wakeAt(before + fullSearchMillis)
+      return
+    }
+    this.searchedMillis.set(tx.store, now)
+    scheduleEviction(tx, this.base.expiring!, now, "foreignWrite")
+  }
+
+  /**
+   * For the strategy `sliding`: drops the oldest items, and reserves their capacity for `count` new items. Returns for
+   * how many. That can be fewer than `count`, because items in flight are never dropped.
+   */
+  reserveByDropping(tx: TxView, count: number): number {
+    const drop = (max: number) => {
+      const items = this.droppableItems(tx, max)
+      for (const item of items) this.remove(tx, item)
+      return items.length
+    }
+    const dropped = drop(count)
+    const reserved = this.reserve(tx, count)
+    // After the capacity was lowered, the queue may be over its limit, so that dropping items frees nothing. The new
+    // items are accepted anyway, and two old items are dropped for each of them. So the queue shrinks to its new
+    // capacity.
+    const extra = Math.max(0, dropped - reserved)
+    if (extra > 0) drop(extra)
+    this.capacity.reserveBeyondLimit(tx, extra)
+    return reserved + extra
+  }
+
+  /** Appends an item, now or delayed. The caller has reserved its capacity. */
+  append(tx: TxView, value: Value, dueMillis: number | undefined, priority: number): void {
+    checkRoomToGrow(tx, this.items, value, ValueMetadata.deliveredBytes)
+    const order = this.orderPart(this.orderOf(priority))
+    const prefix = dueMillis === undefined ? this.items + order : this.delayed + encodePart(dueMillis)
+    tx.append(prefix, tx.nextIndex(), order, value)
+  }
+
+  get hasPriorities(): boolean {
+    return this.first !== undefined
+  }
+
+  /** Returns the number by which a priority sorts in keys. Items with a lower number are taken first. */
+  orderOf(priority: number): number {
+    return this.first === "highest" ? -priority : priority
+  }
+
+  private orderPart(order: number): Key {
+    return this.first === undefined ? "" : encodePart(order)
+  }
+
+  /**
+   * Writes an imported item at a given stamp, even if the queue is full. `dueOrDead` is the time at which a delayed
+   * item is due, `"dead"` for a dead letter, or `undefined` for an available item. `order` is what `orderOf` returns
+   * for its priority.
+   */
+  restore(tx: TxView, stamp: Stamp, value: Value, dueOrDead: number | "dead" | undefined, order: number): void {
+    this.capacity.reserveBeyondLimit(tx)
+    const suffix = encodePart(stamp) + this.orderPart(order)
+    if (dueOrDead === "dead") {
+      tx.add(this.taken, 1)
+      return tx.set(this.dead + suffix, value)
+    }
+    tx.set(dueOrDead === undefined ? this.availableKey(suffix) : this.delayed + encodePart(dueOrDead) + suffix, value)
+  }
+
+  /**
+   * Returns what `orderOf` gave for an item's priority, from its key in any section. 0 if the queue has no priorities.
+   */
+  storedOrderOf(key: Key): number {
+    return this.first === undefined ? 0 : (decodePart(key, key.length - numberLength).part as number)
+  }
+
+  /** Returns the key that an item has while it is available. `suffix` is its `keySuffix`. */
+  availableKey(suffix: Key): Key {
+    return this.items + (this.first === undefined ? "" : suffix.slice(-numberLength)) + suffix
+  }
+
+  /**
+   * The stamp of an item, whichever section its key is in. Throws if the same transaction has offered the item, because
+   * it gets its stamp only at the commit.
+   */
+  stampOf(key: Key): Stamp {
+    return decodePart(committedStamp(this.base.name, this.keySuffix(key)), 0).part as Stamp
+  }
+
+  /** The end of an item's key, from the stamp on. It is the same in all sections. */
+  keySuffix(key: Key): Key {
+    return key.slice(-stampLength - (this.first === undefined ? 0 : numberLength))
+  }
+
+  /**
+   * Returns up to `max` available items, in the order in which they are taken. Removes the expired items that it
+   * passes. If the caller then waits, these removals are undone with the attempt. So an eviction is scheduled for them,
+   * too.
+   */
+  nextAvailable(tx: TxView, max: number, read: Read = (range) => tx.range(range)): ReadonlyArray<Item> {
+    for (let count = max; ;) {
+      const found = this.findAvailable(tx, count, read)
+      const live: Array<Item> = []
+      for (const item of found) {
+        if (this.base.isExpired(tx, item.value, item.key)) this.remove(tx, item)
+        else live.push(item)
+      }
+      if (live.length >= max || found.length < count) return live.slice(0, max)
+      count = Math.max(max, nextPageLength(tx, found))
+    }
+  }
+
+  /**
+   * Searches the first `limit` available items and the first `limit` delayed items for expired ones. Returns their
+   * keys, and as `next` the earliest expiry time of the others, or `Infinity`. If there may be more expired items
+   * behind those found, `next` is in the past.
+   *
+   * In a bounded queue, expired items take up capacity wherever they are. So for such a queue the result also has the
+   * ranges that were not searched, as `unseen`. If the caller passes these to the next call, that call searches `limit`
+   * items of them, too.
+   */
+  findExpired(tx: TxView, limit: number, unseen?: ReadonlyArray<Range>): ExpiredItems {
+    const keys: Array<Key> = []
+    let next = Number.POSITIVE_INFINITY
+    const lookAt = ({ end, start }: Range): ReadonlyArray<Range> => {
+      const items = tx.peek({ start, end, limit })
+      for (const { key, value } of items) {
+        const expiry = ValueMetadata.expiryOf(value) ?? Number.POSITIVE_INFINITY
+        const isOver = expiry <= tx.nowMillis()
+        if (isOver) keys.push(key)
+        if (!isOver || items.length === limit) next = Math.min(next, expiry)
+      }
+      return items.length < limit ? [] : [{ start: successor(items.at(-1)!.key), end }]
+    }
+    const behindFront = [this.delayed, this.items].flatMap((start) => lookAt({ start, end: prefixEnd(start) }))
+    if (!this.capacity.isBounded) return { keys, next, unseen: [] }
+    const rest = unseen === undefined ? behindFront : [...unseen.slice(0, 1).flatMap(lookAt), ...unseen.slice(1)]
+    return { keys, next, unseen: rest }
+  }
+
+  /** Removes those of the given items that are still there and have expired. */
+  evict(tx: TxView, keys: ReadonlyArray<Key>): void {
+    tx.prefetch(keys, [])
+    for (const key of keys) {
+      const value = tx.get(key)
+      if (value !== undefined && isExpiredNow(tx, value)) this.remove(tx, { key, value })
+    }
+  }
+
+  /**
+   * Returns up to `max` available items: first the delayed ones that are due, then the others. In a priority queue, due
+   * items have no precedence.
+   */
+  findAvailable(tx: TxView, max: number, read: Read): ReadonlyArray<Item> {
+    const isOrdered = this.first !== undefined
+    const due = this.findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
+    const rest = isOrdered ? max : max - due.length
+    const ready = rest > 0 ? read({ start: this.items, end: this.itemsEnd, limit: rest }) : []
+    if (due.length === 0) return ready
+    const all = [...due, ...ready]
+    if (!isOrdered) return all
+    const withKeys = all.map((item) => ({ item, sortKey: this.availableKey(this.keySuffix(item.key)) }))
+    withKeys.sort((a, b) => (a.sortKey < b.sortKey ? -1 : 1))
+    return withKeys.slice(0, max).map(({ item }) => item)
+  }
+
+  /**
+   * Returns the first delayed items that are due. A range that ends at the current time would be different at each
+   * take, so the read cache would never have it. So this reads a little further, to an end that stays the same for
+   * `dueStepMillis`, and filters the result.
+   */
+  private findDue(tx: TxView, limit: number, read: Read): ReadonlyArray<Item> {
+    const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
+    const found = read({ start: this.delayed, end: this.delayed + encodePart(endMillis), limit })
+    if (found.length === 0) return found
+    const end = this.dueEnd(tx)
+    return found.filter(({ key }) => key < end)
+  }
+
+  /** End of the range of delayed items that are due now. */
+  dueEnd(tx: TxView): Key {
+    return this.delayed + encodePart(tx.nowMillis()) + "\xff"
+  }
+
+  /** Ends a wait of the transaction, or of its live query, when the next delayed item is due. */
+  wakeWhenDue(tx: TxView): void {
+    const item = tx.range({ start: this.dueEnd(tx), end: prefixEnd(this.delayed), limit: 1 })[0]
+    if (item !== undefined) tx.wakeAt(this.dueMillis(item.key))
+  }
+
+  /**
+   * Makes the transaction wait until an item is offered or requeued, or the next delayed item is due. Also starts to
+   * watch for dead processes, whose items may be the only ones left. A caller that needs just one item passes
+   * `waitsFor`. It then shares a wait queue with the other callers that pass the same object.
+   */
+  wait(tx: TxView, waitsFor?: object): never {
+    this.wakeWhenDue(tx)
+    // `scheduleEviction` runs any chore in the background. This one evicts nothing.
+    scheduleEviction(tx, this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
+    if (waitsFor !== undefined) waitInQueue(tx, waitsFor)
+    throw retry
+  }
+
+  /** Whether any process has taken items that it has not acknowledged. */
+  isAnyInFlight(tx: TxView): boolean {
+    return tx.range({ start: this.inFlight, end: prefixEnd(this.inFlight), limit: 1 }).length > 0
+  }
+
+  /** Whether a delayed item is due. */
+  isAnyDue(tx: TxView): boolean {
+    return tx.range({ start: this.delayed, end: this.dueEnd(tx), limit: 1 }).length > 0
+  }
+
+  /** The time at which a delayed item is due. */
+  dueMillis(key: Key): number {
+    return decodePart(key, this.delayed.length).part as number
+  }
+
+  /** Up to `max` items that can be dropped to free capacity: available ones first, then delayed ones. */
+  droppableItems(tx: TxView, max: number): ReadonlyArray<Item> {
+    const items = this.nextAvailable(tx, max)
+    if (items.length >= max) return items
+    const due = new Set(items.map(({ key }) => key))
+    const delayed = tx.range({ start: this.delayed, end: prefixEnd(this.delayed), limit: max })
+    return [...items, ...delayed.filter(({ key }) => !due.has(key))].slice(0, max)
+  }
+
+  /** Removes an item permanently. */
+  remove(tx: TxView, { key, value }: Item): void {
+    tx.delete(key, value)
+    this.capacity.release(tx)
+  }
+
+  /** Removes an item in flight or a dead letter permanently. */
+  removeTaken(tx: TxView, key: Key): void {
+    tx.delete(key)
+    tx.add(this.taken, -1)
+    this.capacity.release(tx)
+  }
+
+  /** Requeues an item that `remove` took, even if the queue is full now. */
+  undoTake(tx: TxView, { key, value }: Item): void {
+    tx.set(key, value)
+    this.capacity.reserveBeyondLimit(tx)
+  }
+
+  /**
+   * Returns the cleanup action for a delivery. It says where the item goes if the session ends before the item is
+   * acknowledged. `deliveries` counts this delivery, too.
+   */
+  cleanupFor(key: Key, deliveries: number, backoffMillis = this.backoffMillis(deliveries)): RequeueItem {
+    const tail = this.keySuffix(key)
+    return {
+      kind: "giveBack",
+      inFlight: this.inFlight + tail,
+      ready: this.availableKey(tail),
+      dead: this.dead + tail,
+      maxDeliveries: this.maxDeliveries,
+      taken: this.taken,
+      // The action is stored as JSON, which has no infinity. So an infinite backoff becomes the largest number.
+      ...(backoffMillis > 0
+        ? { backoff: { delayed: this.delayed, tail, millis: Math.min(backoffMillis, Number.MAX_VALUE) } }
+        : {})
+    }
+  }
+
+  /**
+   * Requeues an item whose handler was interrupted. As in `undoDelivery`, that counts as no delivery. But it counts as
+   * an interruption, and an item that has had many gets a backoff.
+   */
+  requeueInterrupted(tx: TxView, { inFlight }: RequeueItem): void {
+    const value = tx.get(inFlight)
+    if (value === undefined) return
+    const interruptions = ValueMetadata.interruptionsOf(value) + 1
+    const cleanup = this.cleanupFor(inFlight, 0, backoffAfterInterruption(interruptions))
+    putBack(tx, cleanup, ValueMetadata.withInterruptions(withoutLastDelivery(value), interruptions))
+  }
+
+  /**
+   * Moves an item that this process can't decode to the delayed section, as due now. There this process can skip it,
+   * and a process that can decode it takes it next (`UnreadableItems.ts`).
+   */
+  setAside(tx: TxView, { key, value }: Item): void {
+    if (key.startsWith(this.delayed)) return
+    tx.delete(key)
+    tx.set(this.delayed + encodePart(tx.nowMillis()) + this.keySuffix(key), value)
+  }
+}
+
+/**
+ * Requeues an item in flight after a failed delivery. It waits for its backoff, or becomes a dead letter if this was
+ * its last delivery. Does nothing if the item is no longer in flight.
+ *
+ * A dead letter loses its expiry time, or it might expire as soon as it is retried. In a bounded queue, it takes up
+ * capacity until it is removed.
+ */
+export const requeue = (tx: TxView, cleanup: RequeueItem, failure: string): void => {
+  const stored = tx.get(cleanup.inFlight)
+  if (stored === undefined) return
+  const value = withFailure(tx, stored, failure)
+  if (ValueMetadata.deliveriesOf(value) < cleanup.maxDeliveries) return putBack(tx, cleanup, value)
+  tx.delete(cleanup.inFlight)
+  tx.set(cleanup.dead, ValueMetadata.withoutExpiry(value))
+}
+
+const putBack = (tx: TxView, { backoff, inFlight, ready, taken }: RequeueItem, value: Value): void => {
+  tx.delete(inFlight)
+  tx.set(
+    backoff === undefined ? ready : backoff.delayed + encodePart(tx.nowMillis() + backoff.millis) + backoff.tail,
+    value
+  )
+  tx.add(taken, -1)
+}
+
+const withoutLastDelivery = (value: Value): Value =>
+  ValueMetadata.withDeliveries(value, Math.max(0, ValueMetadata.deliveriesOf(value) - 1))
+
+/**
+ * Returns an item in flight to its position, as if it had not been taken. Does nothing if it is no longer in flight.
+ */
+export const undoDelivery = (tx: TxView, cleanup: RequeueItem): void => {
+  const value = tx.get(cleanup.inFlight)
+  if (value !== undefined) putBack(tx, { ...cleanup, backoff: undefined }, withoutLastDelivery(value))
+}
+
+/** Moves the items that are still under the prefix of an allotment back to their positions in the queue. */
+export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
+  for (const { key, value } of tx.range({ start: from, end: prefixEnd(from) })) {
+    tx.delete(key)
+    tx.set(to + key.slice(from.length), value)
+  }
+}
+
+/**
+ * Adds the error of a failed delivery to an item. If that would exceed `valueBytes`, the commit would be refused and
+ * the item could never be requeued. The error is left out then.
+ */
+const withFailure = (tx: TxView, value: Value, failure: string): Value => {
+  const next = ValueMetadata.withDeliveries(value, ValueMetadata.deliveriesOf(value), failure)
+  return next.size <= limitsOf(tx).valueBytes ? next : value
+}

@@ -1,0 +1,151 @@
+/**
+ * Takes queue items that must be acknowledged, for `DQueue.process` and `takeLeased`.
+ *
+ * A taken item moves to an "in flight" cell. The session of this process stores a cleanup action, which requeues
+ * the item if the process dies before it acknowledges the item.
+ */
+import * as Cause from "effect/Cause"
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key, Stamp } from "../../../core/keys/Key.ts"
+import type { RequeueItem } from "../../../core/sessions/SessionCells.ts"
+import { deliveriesOf, withDeliveries } from "../../../core/values/ValueMetadata.ts"
+import { reporterOf } from "../../../stm/run/counted.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import { messageOf } from "./leases/describeCause.ts"
+import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
+import { requeue as requeueCells, type QueueCells, undoDelivery } from "./QueueCells.ts"
+import type { QueueAllotments } from "./QueueAllotments.ts"
+import type { Delivery } from "./QueueTypes.ts"
+import { UnreadableItems } from "./UnreadableItems.ts"
+
+/** An item in flight: taken, but not acknowledged. */
+export interface InFlight<A> extends LeasedItem {
+  readonly delivery: Delivery<A>
+  /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its slot in the session. */
+  readonly cleanup: RequeueItem
+  readonly cleanupKey: Key
+}
+
+const labelOf = ({ index, version }: Stamp): string => `item ${version}.${index}`
+
+/** The parts of a queue that acknowledged takes need. */
+interface Queue<A> {
+  readonly base: Collection<A>
+  readonly cells: QueueCells
+}
+
+/** Takes items under a session. */
+export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments): ItemProvider<InFlight<A>> => {
+  const { base, cells } = queue
+  const unreadable = new UnreadableItems(base, cells)
+  const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session) =>
+    items.map((item): InFlight<A> | Unreadable => {
+      const read = base.values.decodeOrError(tx, item.value, item.key)
+      if (read._tag === "Success") return startDelivery(queue, tx, item, read.success, session)
+      unreadable.leave(tx, item)
+      return { unreadable: labelOf(cells.stampOf(item.key)), why: read.failure.message }
+    })
+  return {
+    base,
+    label: `Queue ${JSON.stringify(base.name)}`,
+    take: (tx, count, session) => {
+      const { isMore, items } = unreadable.nextAvailable(tx, count)
+      if (items.length > 0) return deliver(tx, items, session)
+      // If there may be more items behind unreadable ones, don't wait. `isPrepared` makes the caller commit and take
+      // again.
+      return isMore ? [{ isPrepared: true }] : cells.wait(tx, base)
+    },
+    allotting: { allotments, collect: deliver },
+    cancel
+  }
+}
+
+/** Starts a delivery: moves an item to the section "in flight", and adds its cleanup action to the session. */
+const startDelivery = <A>(
+  { base, cells }: Queue<A>,
+  tx: TxView,
+  item: Item,
+  value: A,
+  session: Sessions.Session
+): InFlight<A> => {
+  const stamp = cells.stampOf(item.key)
+  const deliveries = deliveriesOf(item.value) + 1
+  const cleanup = cells.cleanupFor(item.key, deliveries)
+  const cleanupKey = session.nextSlot()
+  tx.delete(item.key)
+  tx.add(cells.taken, 1)
+  tx.set(cleanup.inFlight, withDeliveries(item.value, deliveries))
+  Sessions.addCleanup(tx, session, cleanupKey, cleanup)
+  reporterOf(tx)?.tally("take", base.name).call()
+  return {
+    delivery: { value, deliveries, stamp },
+    session,
+    label: labelOf(stamp),
+    sinceMillis: tx.nowMillis(),
+    cleanup,
+    cleanupKey
+  }
+}
+
+/** Returns the item that a session has in flight under a slot. */
+export const inFlightAt = <A>(
+  { base, cells }: Queue<A>,
+  tx: TxView,
+  cleanupKey: Key,
+  session: Sessions.Session
+): InFlight<A> | undefined => {
+  const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
+  if (cleanup?.kind !== "giveBack") return undefined
+  const stored = tx.get(cleanup.inFlight)
+  if (stored === undefined) return undefined
+  const stamp = cells.stampOf(cleanup.inFlight)
+  const delivery = { value: base.values.decode(tx, stored, cleanup.inFlight), deliveries: deliveriesOf(stored), stamp }
+  return { delivery, session, label: labelOf(stamp), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
+}
+
+/**
+ * Undoes a take that was interrupted, or whose response was lost. If the take has committed, the item returns to its
+ * position. No handler has seen the item, so this does not count as a delivery.
+ */
+const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
+  const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
+  if (cleanup?.kind !== "giveBack") return
+  undoDelivery(tx, cleanup)
+  Sessions.dropCleanup(tx, session, cleanupKey)
+}
+
+/** Removes the item permanently. Returns `false` if the session has ended. Then the item is delivered again. */
+export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effect<boolean, StoreError, any> =>
+  queue.base.operation("process.acknowledge", (tx) => {
+    const { inFlight } = held.cleanup
+    if (!Sessions.exists(tx, held.session) || tx.get(inFlight) === undefined) return false
+    queue.cells.removeTaken(tx, inFlight)
+    Sessions.dropCleanup(tx, held.session, held.cleanupKey)
+    return true
+  })
+
+/**
+ * Requeues an item whose handler has not succeeded:
+ * - After a failure, the item waits for its next delivery, or becomes a dead letter.
+ * - An interruption counts as no delivery. It counts as an interruption of the item, unless `isOfWorker` is set. That
+ *   says that the caller is a worker, which is only interrupted when it stops.
+ *
+ * Does nothing if the session has ended, because its cleanup action then requeues the item.
+ */
+export const requeue = <A>(
+  queue: Queue<A>,
+  held: InFlight<A>,
+  cause: Cause.Cause<unknown>,
+  isOfWorker: boolean
+): Effect.Effect<boolean, StoreError, any> =>
+  queue.base.operation("process.requeue", (tx) => {
+    if (!Sessions.exists(tx, held.session)) return false
+    if (!Cause.hasInterruptsOnly(cause)) requeueCells(tx, held.cleanup, messageOf(cause))
+    else if (isOfWorker) undoDelivery(tx, held.cleanup)
+    else queue.cells.requeueInterrupted(tx, held.cleanup)
+    Sessions.dropCleanup(tx, held.session, held.cleanupKey)
+    return true
+  })

@@ -1,0 +1,507 @@
+/**
+ * Implements `DQueue` and `DPriorityQueue`, queues in a store. `makeQueue.ts` makes this handle, and `QueueTypes.ts`
+ * documents its methods. The keys are in `QueueCells.ts`, and takes that must be acknowledged in `QueueDeliveries.ts`.
+ */
+import * as Arr from "effect/Array"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import { invalidInput, limitExceeded, undecodable } from "../../../backend/errors.ts"
+import { millisOf } from "../../../backend/input/durations.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import { withoutPromise } from "../../../backend/input/promises.ts"
+import { withOptionalSelection } from "../../../backend/selections.ts"
+import type { StoreError, Undecodable } from "../../../backend/StoreError.ts"
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd, type Stamp } from "../../../core/keys/Key.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import * as ValueMetadata from "../../../core/values/ValueMetadata.ts"
+import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
+import { countedHandler, countExit, countLease, reporterOf } from "../../../stm/run/counted.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import { encodeStamp } from "../../schema/Key.ts"
+import { newerReads } from "../../schema/newerValues.ts"
+import { recoverAbandoned } from "../../sessions/SessionWatch.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import { limitsOf } from "../../../stm/kernel/refusals.ts"
+import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { onlyOutside, takeInstead } from "../../../stm/run/onlyOutside.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import { mayWait, waitInQueue } from "../../../stm/run/waits.ts"
+import * as Changes from "../base/Changes.ts"
+import type { Collection } from "../base/Collection.ts"
+import { forPages } from "../base/inPages.ts"
+import * as Items from "../base/Items.ts"
+import { GroupTakes } from "./GroupTake.ts"
+import { ClientLeases } from "./leases/ClientLeases.ts"
+import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
+import { type GraceOptions, withGraceOf } from "./leases/leasedRuns.ts"
+import type { QueueCells } from "./QueueCells.ts"
+import { QueueAllotments, type TakeRequest } from "./QueueAllotments.ts"
+import * as Deliveries from "./QueueDeliveries.ts"
+import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
+
+/** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
+const maxBulkItems = 10_000
+
+/** How many items a list of delayed items or dead letters has by default. */
+const defaultPageItems = 256
+
+const checkCount = (what: string, count: number, least: number): number => wholeNumber(what, count, least, maxBulkItems)
+
+const isBulkCount = (count: number): boolean => Number.isInteger(count) && count >= 1 && count <= maxBulkItems
+
+const checkLimit = (limit: number): number => checkCount("The limit", limit, 1)
+
+/** An item that was taken, and its cell. */
+interface TakenItem<A> {
+  readonly item: Item
+  readonly value: A
+}
+
+const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
+
+/** What a server does for the acknowledged takes of its clients. */
+export type QueueForClients<A> = ClientLeases<Deliveries.InFlight<A>, unknown>
+
+export class QueueImpl<A> implements DPriorityQueue<A, any> {
+  readonly name: string
+  readonly base: Collection<A>
+  readonly cells: QueueCells
+  readonly #strategy: "suspend" | "dropping" | "sliding"
+  readonly take: Effect.Effect<A, StoreError, any>
+  readonly #allotments: QueueAllotments
+  readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
+  #clientLeases: QueueForClients<A> | undefined
+
+  constructor(base: Collection<A>, cells: QueueCells, strategy: "suspend" | "dropping" | "sliding") {
+    this.name = base.name
+    this.base = base
+    this.cells = cells
+    this.#strategy = strategy
+    this.#allotments = new QueueAllotments(base, cells)
+    const one = this.#takeRequest("take", 1, true)
+    const takes = new GroupTakes<TakenItem<A>>(base, {
+      take: (wanted, found) => this.#allotments.take({ ...one, wanted, found }),
+      requeue: one.requeue
+    })
+    this.take = Effect.map(patiently(base.store, takes.takeOne), ({ value }) => value)
+    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#allotments))
+  }
+
+  // Offers -----------------------------------------------------------------------------------------------------------
+
+  #encode(tx: TxView, value: A, options: PriorityOptions | undefined): Value {
+    const encoded = this.base.values.encode(tx, value, this.cells.items)
+    const expiry = this.base.expiry(tx, options?.timeToLive)
+    if (expiry === undefined) return encoded
+    scheduleEviction(tx, this.base.expiring!, expiry, "ownWrite")
+    return ValueMetadata.withExpiry(encoded, expiry)
+  }
+
+  /** Appends as many items as the strategy allows. Returns how many. */
+  #offer(tx: TxView, values: ReadonlyArray<A>, options: PriorityOptions | undefined, strategy: string): number {
+    const { cells } = this
+    const encoded = this.base.values.convertAll(values, (value) => this.#encode(tx, value, options))
+    const priority = options?.priority ?? 0
+    if (typeof priority !== "number" || Number.isNaN(priority)) {
+      throw invalidInput(`A priority must be a number, not ${priority}. Nothing was offered`)
+    }
+    if (priority !== 0 && !cells.hasPriorities)
+      throw invalidInput(
+        `Queue ${JSON.stringify(this.name)} has no priorities. Nothing was offered. Use a DPriorityQueue`
+      )
+    const delay = options?.delay === undefined ? 0 : millisOf("A delay", options.delay)
+    const due = delay === 0 ? undefined : tx.nowMillis() + delay
+    let reserved = cells.reserve(tx, encoded.length)
+    if (reserved < encoded.length && strategy === "suspend") {
+      if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
+      // Offers of one item share a wait queue, so that only the first of them waits in the store. `this.offer` only
+      // serves as the identity of that queue.
+      if (encoded.length === 1) waitInQueue(tx, this.offer)
+      throw retry
+    }
+    let first = 0
+    if (reserved < encoded.length && strategy === "sliding") {
+      const missing = Math.min(encoded.length, cells.capacity.max) - reserved
+      if (missing > 0) reserved += cells.reserveByDropping(tx, missing)
+      // With `sliding`, if only some of the new items fit, the last of them are appended. If none fits, because items
+      // in flight are never dropped, the whole offer is refused.
+      if (reserved > 0) first = encoded.length - reserved
+    }
+    for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
+    // Offers are counted so that reports can tell how long items have waited. A sliding queue may be a buffer that
+    // nobody takes from, so its offers are not counted, and its items never appear as late.
+    if (reserved > 0 && this.#strategy !== "sliding") reporterOf(tx)?.tally("offer", this.name).call()
+    return first + reserved
+  }
+
+  #neverFits(count: number) {
+    return invalidInput(
+      `${count} items do not fit into queue ${JSON.stringify(this.name)}. Its capacity is ${this.cells.capacity.max}. Nothing was offered`
+    )
+  }
+
+  readonly offer = (value: A, options?: PriorityOptions) =>
+    this.base.operation("offer", (tx) => this.#offer(tx, [value], options, this.#strategy) === 1)
+
+  readonly offerIfRoom = (value: A, options?: PriorityOptions) =>
+    this.base.operation("offerIfRoom", (tx) => this.#offer(tx, [value], options, "dropping") === 1)
+
+  readonly offerAll = (values: Iterable<A>, options?: PriorityOptions) => {
+    const given = Array.from(values)
+    const offer = (tx: TxView, items: ReadonlyArray<A>) => items.slice(this.#offer(tx, items, options, this.#strategy))
+    // The strategy of a bounded queue decides on all items together.
+    return this.cells.capacity.isBounded
+      ? this.base.operation("offerAll", (tx) => offer(tx, given))
+      : forPages(this.base, "offerAll", given, offer)
+  }
+
+  // Takes ------------------------------------------------------------------------------------------------------------
+
+  #decode(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Result.Result<A, StoreError>> {
+    return this.base.values.convertAll(items, ({ key, value }) => this.base.values.decodeOrError(tx, value, key))
+  }
+
+  /**
+   * Decodes the next items of the queue. No item is skipped, so one that this process can't read fails the take.
+   *
+   * `isShared` says that the take is for several fibers. Each must get what it would get alone. So the result then ends
+   * before the unreadable item, and the take fails only if that is the first item.
+   */
+  #decodeNext(tx: TxView, items: ReadonlyArray<Item>, isShared = false): ReadonlyArray<TakenItem<A>> {
+    const found: Array<TakenItem<A>> = []
+    for (const [i, read] of this.#decode(tx, items).entries()) {
+      if (read._tag === "Success") found.push({ item: items[i]!, value: read.success })
+      else if (isShared && i > 0) break
+      else throw this.#blockedBy(read.failure)
+    }
+    this.#track(tx, found)
+    return found
+  }
+
+  /**
+   * Records that the caller gets these items. A newer release may have written fields that this process does not know.
+   * If the transaction then stored such an item elsewhere, these fields would be lost. `newerReads` uses this record to
+   * refuse that.
+   */
+  #track(tx: TxView, found: ReadonlyArray<{ readonly item: Item }>): void {
+    if (newerReads.isAny)
+      this.base.values.convertAll(found, ({ item }) => this.base.values.track(tx, item.value, item.key))
+  }
+
+  #blockedBy({ reason }: StoreError): StoreError {
+    const { key, message, newerSchema } = reason as Undecodable
+    return undecodable(
+      `${message}. Nothing was taken from queue ${JSON.stringify(this.name)}. Let a process that can read the item take it, or remove it with Migrations.removeUnreadable`,
+      { key, ...(newerSchema !== undefined && { newerSchema }) }
+    )
+  }
+
+  #takeItems(tx: TxView, min: number, max: number, isShared = false): ReadonlyArray<TakenItem<A>> {
+    const taken = this.#findItems(tx, min, max, isShared)
+    for (const { item } of taken) {
+      newerReads.noteRemoval(tx, item.key)
+      this.cells.remove(tx, item)
+    }
+    if (taken.length > 0) reporterOf(tx)?.tally("take", this.name).call()
+    return taken
+  }
+
+  #takeValues(tx: TxView, min: number, max: number): ReadonlyArray<A> {
+    return valuesOf(this.#takeItems(tx, min, max))
+  }
+
+  /**
+   * Takes up to `max` items, by an allotment if other processes compete. `min` is 0 or 1. With 1, waits for the first
+   * item.
+   */
+  #takeSome(label: string, min: number, max: number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
+    return Effect.map(this.#allotments.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
+  }
+
+  #takeRequest(label: string, min: number, isShared = false): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
+    const { base, cells } = this
+    return {
+      label,
+      byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
+      // If an allotted item is unreadable, take nothing, so that all items go back to the queue. The take then falls
+      // back to a normal read, which reports the error.
+      collect: (tx, allotted) =>
+        Result.getOrElse(
+          tryRead(() => this.#decodeNext(tx, allotted, isShared)),
+          () => []
+        ).map(({ item, value }) => {
+          cells.remove(tx, item)
+          reporterOf(tx)?.tally("take", this.name).call()
+          return { item: { key: cells.availableKey(cells.keySuffix(item.key)), value: item.value }, value }
+        }),
+      requeue: (taken) =>
+        base.operation("requeue", (tx) => {
+          for (const { item } of taken) cells.undoTake(tx, item)
+        })
+    }
+  }
+
+  /** Returns the next `min` to `max` items, without removing them. Waits until there are `min`. */
+  #findItems(tx: TxView, min: number, max: number, isShared: boolean): ReadonlyArray<TakenItem<A>> {
+    const found = this.#decodeNext(tx, this.cells.nextAvailable(tx, max), isShared)
+    if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
+    // Dead processes may have left items in flight. Have them requeued, although this take does not wait.
+    recoverAbandoned(tx, this.base.store)
+    return found.slice(0, this.#countReturnable(tx, found, min))
+  }
+
+  /**
+   * Returns how many of the items a take may remove. If the taker is interrupted, one commit must write them all back,
+   * so together they must fit into `requestBytes`. Throws `StoreError` (`LimitExceeded`) if fewer than `min` fit.
+   */
+  #countReturnable(tx: TxView, items: ReadonlyArray<TakenItem<A>>, min: number): number {
+    const max = limitsOf(tx).requestBytes
+    let bytes = 0
+    const end = items.findIndex(({ item }, i) => {
+      // This is an estimate. Each key counts 8 times, because the commit that writes the items back has it in its reads
+      // and its writes, and also has the keys of counters.
+      bytes += item.value.size + 8 * item.key.length
+      return i > 0 && bytes > max
+    })
+    if (end < 0) return items.length
+    if (end >= min) return end
+    const message = `${min} items of queue ${JSON.stringify(this.name)} are too large for one take. Nothing was taken. Take fewer at once`
+    throw limitExceeded(message, { limit: "requestBytes", max, actual: bytes })
+  }
+
+  readonly takeN = (count: number) =>
+    patiently(
+      this.base.store,
+      this.base.operation("takeN", (tx) => {
+        checkCount("The number to take", count, 0)
+        return this.#takeValues(tx, count, count)
+      })
+    )
+
+  readonly takeBetween = (min: number, max: number) =>
+    min === 0 ? this.#takeBetween(min, max) : patiently(this.base.store, this.#takeBetween(min, max))
+
+  #takeBetween(min: number, max: number) {
+    if ((min === 0 || min === 1) && isBulkCount(max))
+      return inSmallSteps(max, (limit) => this.#takeSome("takeBetween", min, limit))
+    return inSmallSteps(max, (limit) =>
+      this.base.operation("takeBetween", (tx) => {
+        checkCount("The least number to take", min, 0)
+        checkCount("The greatest number to take", max, min)
+        return this.#takeValues(tx, min, Math.max(min, limit))
+      })
+    )
+  }
+
+  get poll() {
+    return Effect.map(this.#takeSome("poll", 0, 1), Arr.head)
+  }
+
+  readonly pollUpTo = (max: number) => {
+    if (isBulkCount(max)) return inSmallSteps(max, (limit) => this.#takeSome("pollUpTo", 0, limit))
+    return inSmallSteps(max, (limit) =>
+      this.base.operation("pollUpTo", (tx) => {
+        checkCount("The number to take", max, 0)
+        return this.#takeValues(tx, 0, limit)
+      })
+    )
+  }
+
+  /** Returns what a take would return now. Skips expired items without removing them. */
+  #peekItems(tx: TxView, limit: number): ReadonlyArray<Item> {
+    const live = (range: Range) =>
+      Items.liveItems(this.base, tx, range.limit === Number.POSITIVE_INFINITY ? { ...range, limit: undefined } : range)
+    if (mayWait(tx)) this.cells.wakeWhenDue(tx)
+    return this.cells.findAvailable(tx, limit, live)
+  }
+
+  #peekValues(tx: TxView, limit: number): ReadonlyArray<A> {
+    return valuesOf(this.#decodeNext(tx, this.#peekItems(tx, limit)))
+  }
+
+  get peek() {
+    return this.base.operation("peek", (tx) => Arr.head(this.#peekValues(tx, 1)))
+  }
+
+  readonly values = ({ limit }: { readonly limit?: number | undefined } = {}) =>
+    this.base.operation("values", (tx) =>
+      this.#peekValues(tx, limit === undefined ? Number.POSITIVE_INFINITY : wholeNumber("The limit", limit))
+    )
+
+  // Size and content --------------------------------------------------------------------------------------------------
+
+  get size() {
+    return this.base.checkedOperation("size", (tx) => this.cells.size(tx))
+  }
+
+  get isEmpty() {
+    return this.base.checkedOperation("isEmpty", (tx) => this.#peekItems(tx, 1).length === 0)
+  }
+
+  get isFull() {
+    const { capacity } = this.cells
+    return this.base.checkedOperation("isFull", (tx) => capacity.isBounded && capacity.count(tx) >= capacity.max)
+  }
+
+  get clear() {
+    const { cells } = this
+    const ranges = [
+      { start: cells.items, end: cells.itemsEnd },
+      { start: cells.delayed, end: prefixEnd(cells.delayed) },
+      { start: cells.allotted, end: prefixEnd(cells.allotted) }
+    ]
+    return Items.clearInSteps(this.base, {
+      size: (tx) => cells.size(tx),
+      ranges,
+      remove: (tx, item) => cells.remove(tx, item),
+      clearAll: (tx) => {
+        newerReads.noteRemovalBelow(tx, cells.delayed)
+        cells.capacity.reset(tx, tx.counter(cells.taken))
+        for (const { end, start } of ranges) tx.deleteRange(start, end)
+      }
+    })
+  }
+
+  get stream() {
+    return Stream.onStart(Stream.fromEffectRepeat(this.take), onlyOutside(`${this.name}.stream`, takeInstead))
+  }
+
+  readonly changes = (options?: Changes.Options) =>
+    Changes.items<Stamp, A>(
+      this.base,
+      (key: Key) => this.cells.stampOf(key),
+      (tx, value, key) => this.base.values.decode(tx, value, key),
+      options
+    )
+
+  // Acknowledged takes -----------------------------------------------------------------------------------------------
+
+  readonly process = <B, E, R2>(
+    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>,
+    options?: GraceOptions
+  ) => {
+    const run = ({ delivery }: Deliveries.InFlight<A>) =>
+      countedHandler(this.base, () => withoutPromise("handler", handler(delivery.value, delivery)))
+    return withGraceOf(options, (graceMillis) =>
+      this.#handlers.handle(run, (held, exit) => this.#endDelivery(held, exit, graceMillis !== undefined), {
+        graceMillis
+      })
+    )
+  }
+
+  /** Acknowledges an item, or requeues it if its handler failed. */
+  readonly #endDelivery = (
+    held: Deliveries.InFlight<A>,
+    exit: Exit.Exit<unknown, unknown>,
+    isOfWorker = false
+  ): Effect.Effect<boolean, StoreError, any> =>
+    Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause, isOfWorker)
+
+  get forClients(): QueueForClients<A> {
+    return (this.#clientLeases ??= new ClientLeases({
+      provider: Deliveries.itemProviderOf(this, this.#allotments),
+      handlers: this.#handlers,
+      referenceOf: ({ cleanupKey }) => cleanupKey,
+      heldAt: (tx, slot, session) => Deliveries.inFlightAt(this, tx, slot, session),
+      end: this.#endDelivery,
+      onEnd: (tx, _, exit) => {
+        const tally = reporterOf(tx)?.tally("handler", this.name)
+        if (tally !== undefined) tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit)) })
+      }
+    }))
+  }
+
+  get takeLeased() {
+    return Effect.flatMap(this.#handlers.scoped(this.#endDelivery), ({ delivery }) =>
+      Effect.as(countLease(this.base), delivery)
+    )
+  }
+
+  #toUndelivered(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Undelivered<A>> {
+    const { cells } = this
+    const read = this.#decode(tx, items)
+    this.#track(
+      tx,
+      items.flatMap((item, i) => (Result.isSuccess(read[i]!) ? [{ item }] : []))
+    )
+    return items.map(({ key, value }, i) => {
+      const bytes = ValueMetadata.withoutMetadata(value.bytes)
+      const result = read[i]!
+      return {
+        stamp: cells.stampOf(key),
+        value: Result.getSuccess(result),
+        ...(Result.isFailure(result) && { unreadable: result.failure.message }),
+        deliveries: ValueMetadata.deliveriesOf(value),
+        failure: ValueMetadata.failureOf(value),
+        dueMillis: key.startsWith(cells.delayed) ? cells.dueMillis(key) : undefined,
+        schema: schemaNumberOf(bytes),
+        bytes
+      }
+    })
+  }
+
+  readonly delayed = ({ limit = defaultPageItems }: { readonly limit?: number | undefined } = {}) =>
+    this.base.operation("delayed", (tx) => {
+      const { delayed } = this.cells
+      const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
+      if (mayWait(tx)) this.cells.wakeWhenDue(tx)
+      return this.#toUndelivered(tx, tx.range(range))
+    })
+
+  readonly deadLetters = ({
+    after,
+    limit = defaultPageItems
+  }: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) =>
+    this.base.operation("deadLetters", (tx) => {
+      const { dead } = this.cells
+      const start = after === undefined ? dead : prefixEnd(this.#deadKey(after))
+      return this.#toUndelivered(tx, tx.range({ start, end: prefixEnd(dead), limit: checkLimit(limit) }))
+    })
+
+  #deadKey(stamp: Stamp): Key {
+    return this.cells.dead + encodeStamp(stamp, `queue ${JSON.stringify(this.name)}`)
+  }
+
+  #selectDeadLetters(tx: TxView, which: number | ReadonlyArray<Stamp>): ReadonlyArray<Item> {
+    const { dead } = this.cells
+    if (typeof which !== "object") return tx.range({ start: dead, end: prefixEnd(dead), limit: checkLimit(which) })
+    checkLimit(Math.max(1, which.length))
+    const found = which.flatMap((stamp) => {
+      const start = this.#deadKey(stamp)
+      return tx.range({ start, end: prefixEnd(start) })
+    })
+    // The caller may have passed a stamp twice. Its dead letter must count only once.
+    return [...new Map(found.map((item) => [item.key, item])).values()]
+  }
+
+  readonly retryDeadLetters = withOptionalSelection(
+    "retryDeadLetters",
+    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+      this.base.operation("retryDeadLetters", (tx) => {
+        const items = this.#selectDeadLetters(tx, which)
+        for (const { key, value } of items) {
+          tx.delete(key)
+          tx.set(this.cells.availableKey(this.cells.keySuffix(key)), ValueMetadata.withDeliveries(value, 0))
+        }
+        if (items.length > 0) tx.add(this.cells.taken, -items.length)
+        return items.length
+      })
+  )
+
+  readonly removeDeadLetters = withOptionalSelection(
+    "removeDeadLetters",
+    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+      this.base.operation("removeDeadLetters", (tx) => {
+        const items = this.#selectDeadLetters(tx, which)
+        for (const { key } of items) {
+          newerReads.noteRemoval(tx, key)
+          this.cells.removeTaken(tx, key)
+        }
+        return items.length
+      })
+  )
+}

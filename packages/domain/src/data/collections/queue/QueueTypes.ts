@@ -1,0 +1,415 @@
+/**
+ * The public types of `DQueue` and `DPriorityQueue`, queues in a store. They have their own file so that the
+ * implementation can import them.
+ */
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import type * as Stream from "effect/Stream"
+import type { SchemaHint } from "../../../backend/input/hints.ts"
+import type { NoPromise } from "../../../backend/input/promises.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Stamp } from "../../../core/keys/Key.ts"
+import type { Migration } from "../../schema/SchemaRegistry.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import type * as Changes from "../base/Changes.ts"
+
+export interface MakeOptions<S extends Schema.Constraint, Id> {
+  readonly value: S & SchemaHint
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * Most items in the queue, including dead letters and items being processed. Default: unbounded. You can add,
+   * change or remove it while the queue is in use. Each process applies its own capacity to its offers, and counts the
+   * items of all. A lower one removes no item: the queue is full until enough are gone.
+   */
+  readonly capacity?: number | undefined
+  /**
+   * What an offer does when the queue is full: `suspend` waits for capacity, `dropping` refuses the item, `sliding`
+   * drops the oldest. Default: `suspend`. Each process applies its own.
+   */
+  readonly strategy?: "suspend" | "dropping" | "sliding" | undefined
+  /**
+   * Deliveries after which an item becomes a dead letter. Default: 10, which takes about eight minutes with the default
+   * backoffs. A change also applies to the items that are there, from their next delivery on.
+   */
+  readonly maxDeliveries?: number | undefined
+  /**
+   * Backoff after a failed delivery, or a function from the number of deliveries to the backoff. Default: one second,
+   * doubled each time, up to one hour. With 0 the item is delivered again at once, before newer ones. A change
+   * does not affect backoffs that have begun.
+   */
+  readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
+  /**
+   * Drops an item if nobody has taken it after this time. Default: never. A change applies to items that are offered
+   * from then on. The others keep their expiry time, or stay without one.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+export interface OfferOptions {
+  /**
+   * Hides the item until this time has passed, by the store's clock if the store has one. Items that are due come
+   * before all others. 0 or less means no delay. With an infinite delay the item is never taken, but it counts in
+   * `size` until `clear`.
+   */
+  readonly delay?: Duration.Input | undefined
+  /**
+   * Drops the item if nobody has taken it after this time. If its handler fails later than that, the item is not
+   * delivered again. A dead letter is kept.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+}
+
+/** An item that was taken and must be acknowledged. */
+export interface Delivery<out A> {
+  readonly value: A
+  /** The number of deliveries, including this one. */
+  readonly deliveries: number
+  /** The item's position in the queue. It identifies the item permanently. */
+  readonly stamp: Stamp
+}
+
+/** A dead letter, or an item that waits for its next delivery. */
+export interface Undelivered<out A> {
+  readonly stamp: Stamp
+  /** The item. `None` only together with `unreadable`. */
+  readonly value: Option.Option<A>
+  /** Present if this process cannot read the item. It says why, and what to do. */
+  readonly unreadable?: string | undefined
+  /** The number of deliveries so far. */
+  readonly deliveries: number
+  /** The error of the last delivery, cut to 500 characters. */
+  readonly failure: string | undefined
+  /** When the item is due, in milliseconds since 1970. `undefined` for dead letters. */
+  readonly dueMillis: number | undefined
+  /** The number of the schema that the item was written under. */
+  readonly schema: number
+  /** The stored bytes. */
+  readonly bytes: Uint8Array
+}
+
+/**
+ * A queue in a store. Each method is a transaction, or joins the one that it runs in. `process` and `takeLeased`
+ * can't run inside a transaction.
+ *
+ * If you interrupt a take, a poll or a stream, no item is lost. An item whose commit was in flight goes back to its
+ * position.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A take of more than
+ *   10,000 items is `InvalidInput`. A take, poll or peek that meets an item that this process can't read fails with
+ *   `Undecodable`, and takes nothing. `process` and `takeLeased` leave it to a process that can, and go on.
+ */
+export interface DQueue<in out A, out R = Store> {
+  readonly name: string
+  /** Appends an item. */
+  readonly offer: {
+    /**
+     * Appends an item. If the queue is full, the strategy decides: `suspend` waits for capacity, `dropping` returns
+     * `false`, `sliding` drops the oldest item. Otherwise returns `true`.
+     *
+     * If you interrupt it, the item may or may not have been added. For a time limit, use `Tx.transactWith({ timeout
+     * })`, which never interrupts a commit in flight.
+     *
+     * - Conflicts: none if the queue is unbounded. Otherwise writers of one of its 16 capacity counters, and of more if
+     *   it is nearly full.
+     * - Cost: 1 append, 1 addition. If the queue is bounded, also 2 reads.
+     *
+     * @example
+     * ```ts run
+     * import { Effect, Schema } from "effect"
+     * import { DQueue, Store } from "@weft/domain"
+     *
+     * const uploads = DQueue.make("uploads", { value: Schema.String })
+     *
+     * const program = Effect.gen(function* () {
+     *   yield* uploads.offer("later.png", { delay: "1 hour" })
+     *   yield* uploads.offer("now.png")
+     *   console.log(yield* uploads.take) // => now.png
+     * })
+     *
+     * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+     * ```
+     */
+    (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
+    /** This overload is for `Effect.forEach(values, queue.offer)`, which passes an index as the second argument. */
+    (value: A): Effect.Effect<boolean, StoreError, R>
+  }
+  /** Appends an item only if there is capacity. */
+  readonly offerIfRoom: {
+    /**
+     * Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item.
+     *
+     * - Conflicts: as `offer`.
+     * - Cost: as `offer`.
+     */
+    (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
+    (value: A): Effect.Effect<boolean, StoreError, R>
+  }
+  /**
+   * Appends items in order, in one transaction. With `suspend` it waits until all fit. With `dropping` it returns those
+   * that did not fit.
+   *
+   * - Errors: `InvalidInput` with `suspend`, if there are more items than the capacity.
+   * - Conflicts: as `offer`.
+   * - Cost: as `offer`, with 1 append per item.
+   */
+  readonly offerAll: (values: Iterable<A>, options?: OfferOptions) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Takes the oldest item. Waits for one.
+   *
+   * - Conflicts: other takers. While the queue is empty, also offers.
+   * - Cost: 2 ranges, 1 write, 1 addition. Takes of one process share their commits.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Fiber, Schema } from "effect"
+   * import { DQueue, DSet, Store, Tx } from "@weft/domain"
+   *
+   * const uploads = DQueue.make("uploads", { value: Schema.String })
+   * const published = DSet.make("published", { value: Schema.String })
+   *
+   * // The item leaves the queue only if the whole transaction commits.
+   * const publishNext = Tx.transact(Effect.flatMap(uploads.take, (file) => published.add(file)))
+   *
+   * const program = Effect.gen(function* () {
+   *   const consumer = yield* Effect.forkChild(publishNext) // waits for an item
+   *   yield* uploads.offer("a.png")
+   *   yield* Fiber.join(consumer)
+   *   console.log(yield* published.values()) // => [ 'a.png' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly take: Effect.Effect<A, StoreError, R>
+  /**
+   * Takes exactly `count` items. Waits until there are enough. Fails with `LimitExceeded` if they are larger than
+   * `requestBytes` together. The other takes return fewer items then.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
+   */
+  readonly takeN: (count: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Takes between `min` and `max` items. Waits until there are at least `min`.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
+   */
+  readonly takeBetween: (min: number, max: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Takes the oldest item, or returns `None` if there is none.
+   *
+   * - Conflicts: other takers. If the queue is empty, also offers.
+   * - Cost: 2 ranges, 1 write, 1 addition.
+   */
+  readonly poll: Effect.Effect<Option.Option<A>, StoreError, R>
+  /**
+   * Takes up to `max` items without waiting.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
+   */
+  readonly pollUpTo: (max: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Returns the oldest item without taking it, or `None`.
+   *
+   * - Conflicts: takers. If the queue is empty, also offers.
+   * - Cost: 2 ranges of 1 item.
+   */
+  readonly peek: Effect.Effect<Option.Option<A>, StoreError, R>
+  /**
+   * Returns the available items, oldest first, without taking them.
+   *
+   * - Conflicts: takers. If it finds fewer than `limit` items, also offers.
+   * - Cost: 2 ranges, with all their items in memory.
+   */
+  readonly values: (page?: { readonly limit?: number | undefined }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
+   * that is being taken right now counts until that take has ended. `values` and `peek` may stop showing it one round
+   * trip earlier.
+   *
+   * - Conflicts: offers, takes and acknowledgements.
+   * - Cost: 1 range of at most 17 counters, 1 read.
+   */
+  readonly size: Effect.Effect<number, StoreError, R>
+  /**
+   * Returns whether no item is available now. An item that this process can't read counts.
+   *
+   * - Conflicts: as `peek`.
+   * - Cost: as `peek`.
+   */
+  readonly isEmpty: Effect.Effect<boolean, StoreError, R>
+  /**
+   * Whether the queue has no capacity for another item. Always `false` if it is unbounded.
+   *
+   * - Conflicts: if the queue is bounded, offers, takes and acknowledgements.
+   * - Cost: 1 range of counters, or nothing if the queue is unbounded.
+   */
+  readonly isFull: Effect.Effect<boolean, StoreError, R>
+  /**
+   * Removes all waiting items, including delayed ones. More than 1,024 items take several transactions, oldest first,
+   * as in `DMap.clear`.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
+   * - Conflicts: writers that change the number of items being processed or dead. If it takes several transactions,
+   *   each conflicts with the takers of the items that it removes.
+   * - Cost: as `size`, and a few range deletions. If it takes several transactions, it reads every item.
+   */
+  readonly clear: Effect.Effect<void, StoreError, R>
+  /**
+   * Takes items as a stream, each in its own transaction. Can't run inside another one.
+   *
+   * - Conflicts: as `take`.
+   * - Cost: as `take`, for each item.
+   */
+  readonly stream: Stream.Stream<A, StoreError, R>
+  /**
+   * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
+   * permanently. If it fails, the item is delivered again after `redeliverAfter`, or becomes a dead letter after the
+   * last of `maxDeliveries`. If you interrupt it, the item returns to its position, and that counts as no delivery.
+   * Returns the handler's result once the store has confirmed that the item is gone. If the lease was lost, takes the
+   * next item.
+   *
+   * - Errors: also those of the handler. After `CommitUnknown`, the item is either gone or delivered again, so a worker
+   *   can go on.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: 2 transactions, and a session for the process.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { DQueue, Store } from "@weft/domain"
+   *
+   * const uploads = DQueue.make("uploads", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* uploads.offer("a.png")
+   *   // If the handler fails or its process dies, the item is delivered again.
+   *   yield* Effect.ignore(uploads.process(() => Effect.fail("the disk is full")))
+   *   yield* uploads.process((file, { deliveries }) => Console.log(file, deliveries)) // => a.png 2
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly process: <B, E, R2>(
+    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2> & NoPromise<B>,
+    options?: {
+      /**
+       * How long the handler may go on after you interrupt this call. Default: not at all. It is meant for a worker
+       * that calls `process` in a loop. With `"30 seconds"`, a handler that needs less than that can finish when a
+       * deploy stops the worker.
+       */
+      readonly grace?: Duration.Input | undefined
+    }
+  ) => Effect.Effect<B, E | StoreError, R | R2>
+  /**
+   * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise
+   * it is delivered again, as with `process`.
+   *
+   * - Errors: when the scope closes with success, it waits until the store has removed the item. That can fail, too, so
+   *   handle errors outside the scope. After `Unavailable`, the lease was lost, and the item is delivered again. After
+   *   `CommitUnknown`, the item is either gone or delivered again.
+   * - Conflicts: as `take`.
+   * - Cost: 2 transactions, and a session for the process.
+   */
+  readonly takeLeased: Effect.Effect<Delivery<A>, StoreError, R | Scope.Scope>
+  /**
+   * Returns up to `limit` (256) items that are not due yet, earliest first. They were offered with a delay, or wait for
+   * their next delivery.
+   *
+   * - Errors: also `InvalidInput` if the same transaction has offered one of them, which has no stamp yet.
+   * - Conflicts: writers of such items, up to the last one returned.
+   * - Cost: 1 range.
+   */
+  readonly delayed: (page?: {
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
+  /**
+   * Returns up to `limit` (256) dead letters, oldest first. These items failed `maxDeliveries` times. For the next
+   * page, pass the last stamp as `after`.
+   *
+   * - Errors: also `InvalidInput` if the same transaction has offered one of them, which has no stamp yet.
+   * - Conflicts: writers of such items, up to the last one returned.
+   * - Cost: 1 range.
+   */
+  readonly deadLetters: (page?: {
+    readonly after?: Stamp | undefined
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
+  /**
+   * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
+   * of stamps. Returns how many it retried.
+   *
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. 2 writes per item.
+   */
+  readonly retryDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  /**
+   * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
+   *
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. 1 write per item, and additions to the counters.
+   */
+  readonly removeDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  /**
+   * Streams items that become available (`Added`) and that are taken (`Deleted`), in commit order. The key is the
+   * stamp. An item with a delay, or after a failed delivery, does not come back into this stream.
+   *
+   * - Conflicts: none. It can't run inside a transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
+  readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<Stamp, A>, StoreError, R>
+}
+
+/** Options of an offer to a priority queue. */
+export interface PriorityOptions extends OfferOptions {
+  /** Decides when the item is taken. Default: 0. */
+  readonly priority?: number | undefined
+}
+
+/**
+ * A queue whose items have priorities. It has all methods of `DQueue`. Items of one priority are taken in the order of
+ * their offers. An item that was delayed, or waits for its next delivery, has its old position when it is due.
+ *
+ * A take also conflicts with an offer whose item comes before those that it takes.
+ *
+ * - Errors: those of `DQueue`, and `InvalidInput` for a priority that is no number.
+ */
+export interface DPriorityQueue<in out A, out R = Store> extends DQueue<A, R> {
+  /** Like `DQueue.offer`, with a priority. */
+  readonly offer: {
+    /**
+     * Like `DQueue.offer`, with a priority.
+     *
+     * - Conflicts: as `DQueue.offer`.
+     * - Cost: as `DQueue.offer`.
+     */
+    (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
+    (value: A): Effect.Effect<boolean, StoreError, R>
+  }
+  /** Like `DQueue.offerIfRoom`, with a priority. */
+  readonly offerIfRoom: {
+    /**
+     * Like `DQueue.offerIfRoom`, with a priority.
+     *
+     * - Conflicts: as `DQueue.offer`.
+     * - Cost: as `DQueue.offer`.
+     */
+    (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
+    (value: A): Effect.Effect<boolean, StoreError, R>
+  }
+  /**
+   * Like `DQueue.offerAll`, with one priority for all items.
+   *
+   * - Conflicts: as `DQueue.offer`.
+   * - Cost: as `DQueue.offerAll`.
+   */
+  readonly offerAll: (values: Iterable<A>, options?: PriorityOptions) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+}

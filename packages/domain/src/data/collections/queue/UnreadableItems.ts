@@ -1,0 +1,81 @@
+/**
+ * Lets the handlers of a queue pass over items that this process can't decode. During a deploy, for example, a newer
+ * release may offer items that only its own processes can read.
+ *
+ * Requeuing such an item with a delay would not leave it to the others, because this process could take it again each
+ * time. So the item moves to the delayed list as an item that is due already. Every take reads the due items first, so
+ * a process that can decode the item takes it at once. This process remembers up to which key it can decode no due
+ * item, and begins its next read there.
+ */
+import * as Result from "effect/Result"
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, successor } from "../../../core/keys/Key.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import type { QueueCells } from "./QueueCells.ts"
+
+/**
+ * After so many milliseconds, a process forgets what it has passed. It then warns again, and finds an item that a slow commit
+ * has put among the passed ones.
+ */
+const rememberMillis = 30_000
+
+/** Least number of due items that a take reads while it passes some. */
+const minPageItems = 128
+
+interface Passed {
+  /** This process can read no due item before this key. */
+  end: Key
+  readonly sinceMillis: number
+}
+
+export class UnreadableItems {
+  private readonly base: Collection<any>
+  private readonly cells: QueueCells
+  private readonly passed = new WeakMap<object, Passed>()
+
+  constructor(base: Collection<any>, cells: QueueCells) {
+    this.base = base
+    this.cells = cells
+  }
+
+  /** Leaves an item to other processes. That is no delivery. */
+  leave(tx: TxView, item: Item): void {
+    this.cells.setAside(tx, item)
+    if (!this.passed.has(tx.store)) this.passed.set(tx.store, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
+  }
+
+  /** Like `QueueCells.nextAvailable`, without the items that were left. `isMore` says that it has not seen all due items. */
+  nextAvailable(tx: TxView, max: number): { readonly items: ReadonlyArray<Item>; readonly isMore: boolean } {
+    const cells = this.cells
+    const passed = this.passedIn(tx)
+    if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
+    tx.wakeAt(passed.sinceMillis + rememberMillis)
+    // The operation runs again after each fetch. If `passed.end` advanced in each of these runs, one transaction would
+    // read all due items. So it advances only below, after all reads have succeeded.
+    let [end, isMore] = [passed.end, false]
+    const read = (range: Range) => {
+      if (range.start !== cells.delayed) return tx.range(range)
+      const [dueEnd, limit] = [cells.dueEnd(tx), Math.max(range.limit!, minPageItems)]
+      const found = passed.end < range.end ? tx.range({ start: passed.end, end: range.end, limit }) : []
+      const due = found.filter(({ key }) => key < dueEnd)
+      const { values } = this.base
+      const isReadable = values.convertAll(due, ({ key, value }) =>
+        Result.isSuccess(values.decodeOrError(tx, value, key))
+      )
+      const last = due[(isReadable.includes(true) ? isReadable.indexOf(true) : due.length) - 1]
+      if (last !== undefined) end = successor(last.key)
+      isMore = due.length === limit
+      return due.filter((_, i) => isReadable[i]).slice(0, range.limit)
+    }
+    const items = cells.nextAvailable(tx, max, read)
+    passed.end = end
+    return { items, isMore }
+  }
+
+  private passedIn(tx: TxView): Passed | undefined {
+    const passed = this.passed.get(tx.store)
+    if (passed === undefined || Math.abs(tx.nowMillis() - passed.sinceMillis) < rememberMillis) return passed
+    return void this.passed.delete(tx.store)
+  }
+}

@@ -1,0 +1,325 @@
+/**
+ * Takes items of a queue, runs a handler with each, and acknowledges them or requeues them. `DQueue.process` and the
+ * workers of `DJobs` use it.
+ *
+ * Each item is taken under the lease of this process's session. If the process dies, another process requeues
+ * the item. If the lease is lost while a handler runs, the handler is interrupted.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { StoreError } from "../../../../backend/StoreError.ts"
+import { monotonicMillis } from "../../../../backend/time/StoreClock.ts"
+import type { Key } from "../../../../core/keys/Key.ts"
+import { releaseAndConfirm, releaseInBackground } from "../../../../stm/run/eventually.ts"
+import * as Sessions from "../../../sessions/Sessions.ts"
+import type { StoreShape } from "../../../../stm/engine/StoreKey.ts"
+import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
+import { withoutYield } from "../../../../stm/kernel/withoutYield.ts"
+import { refuseInWorkflow } from "../../../../stm/run/inWorkflow.ts"
+import { refuseInTransaction, takeInstead } from "../../../../stm/run/onlyOutside.ts"
+import { despiteOutages, patiently } from "../../../../stm/run/patiently.ts"
+import type { Collection } from "../../base/Collection.ts"
+import { GroupTakes, type Source } from "../GroupTake.ts"
+import type { QueueAllotments } from "../QueueAllotments.ts"
+import { exitWithinGrace, failIfInterruptedByItself, failUnlessGone, runWhileLeased } from "./leasedRuns.ts"
+
+/** An item that was taken and must be acknowledged. */
+export interface LeasedItem {
+  readonly session: Sessions.Session
+  /** The item's name in messages, such as `item 12.0`. */
+  readonly label: string
+  /** The store's time at which it was taken, in milliseconds since 1970. */
+  readonly sinceMillis: number
+}
+
+/**
+ * The result of a take that has met an item that this process can't decode, and has left it for another process.
+ * `unreadable` is the item's label.
+ */
+export interface Unreadable {
+  readonly unreadable: string
+  readonly why: string
+}
+
+/**
+ * The result of a take that has found no item, but must not wait. Either it has written something that a wait would
+ * undo, or there are more items to look at. So the take commits, and the caller takes again.
+ */
+export interface Prepared {
+  readonly isPrepared: true
+}
+
+/** How a collection takes items and returns them. Each function is a step of a transaction. */
+export interface ItemProvider<H extends LeasedItem> {
+  readonly base: Collection<any>
+  /** What the collection is called in messages, such as `Queue "mails"`. */
+  readonly label: string
+  /** Cells that every take reads. They are fetched together with the session. */
+  readonly keys?: ReadonlyArray<Key>
+  /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
+  readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
+  /**
+   * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
+   * allotted items what `take` does for the items that it reads.
+   */
+  readonly allotting?: {
+    readonly allotments: QueueAllotments
+    readonly collect: (
+      tx: TxView,
+      allotted: ReadonlyArray<Item>,
+      session: Sessions.Session
+    ) => ReadonlyArray<H | Unreadable>
+  }
+  /**
+   * Undoes a take, because the taker was interrupted before it got the item. Does nothing if the take did not commit.
+   */
+  readonly cancel: (tx: TxView, held: H) => void
+}
+
+/** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
+type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
+
+interface HandleOptions<H> {
+  /** For how long the handler may go on after its caller is interrupted. */
+  readonly graceMillis?: number | undefined
+  /**
+   * Returns an error if the handler has succeeded, but its result could not be stored, so that a failure was recorded
+   * instead. `handle` then fails with that error.
+   */
+  readonly refusalOf?: (held: H) => StoreError | undefined
+}
+
+/** Nothing was taken, because this session has ended. */
+interface SessionEnded {
+  readonly ended: Sessions.Session
+}
+
+type TakeAnswer<H> = H | Unreadable | Prepared | SessionEnded
+
+const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
+
+/** Takes items under the session of this process, one for each caller. */
+const sourceOf = <H extends LeasedItem>({
+  base,
+  cancel,
+  allotting,
+  keys,
+  take
+}: ItemProvider<H>): Source<TakeAnswer<H>> => {
+  const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
+    base.operation("process.cancel", (tx) => {
+      for (const held of all) if (isHeld(held)) cancel(tx, held)
+    })
+  return {
+    take: (wanted, reportCount) =>
+      Effect.flatMap(Sessions.current(base.store), (session) => {
+        // The items of the latest attempt. If the take fails or is interrupted, its commit may still have taken these
+        // items, so `guard` requeues them. Earlier attempts have committed nothing.
+        let taken: ReadonlyArray<TakeAnswer<H>> = []
+        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
+          taken = []
+          if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
+          // A session that was lost in an outage stays in the store until another process removes it.
+          return Sessions.exists(tx, session) && !session.isLost() ? (taken = run()) : [{ ended: session }]
+        }
+        const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>
+          Effect.onExitPrimitive(withoutYield(taking), (exit) =>
+            Exit.isSuccess(exit) || !taken.some(isHeld)
+              ? undefined
+              : releaseInBackground(base.store, requeue(taken), exit)
+          )
+        const label = "process.take"
+        const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
+        if (allotting === undefined) {
+          const takeItems = base.operation(label, (tx) => {
+            const answers = byRead(tx, wanted(tx))
+            reportCount(taken.length)
+            return answers
+          })
+          return guard(takeItems)
+        }
+        const collect = (tx: TxView, allotted: ReadonlyArray<Item>) =>
+          underSession(tx, () => allotting.collect(tx, allotted, session))
+
+        return guard(allotting.allotments.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
+      }),
+    requeue
+  }
+}
+
+/** Least time between two warnings about items that this process cannot read, in milliseconds. */
+const unreadableIntervalMillis = 10_000
+
+/** Runs handlers with the items of one queue. */
+export class LeasedHandlers<H extends LeasedItem> {
+  private readonly provider: ItemProvider<H>
+  private readonly groupTakes: GroupTakes<TakeAnswer<H>>
+
+  /** When this process last warned about an item that it cannot read. */
+  private warnedMillis = Number.NEGATIVE_INFINITY
+
+  constructor(provider: ItemProvider<H>) {
+    this.provider = provider
+    this.groupTakes = new GroupTakes(provider.base, sourceOf(provider))
+  }
+
+  /** Takes one item under the session of this process. Waits for one. */
+  readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber((fiber) => {
+    const refused =
+      refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead) ?? refuseInWorkflow(fiber, "a leased item")
+    if (refused !== undefined) return refused
+    return Effect.flatMap(patiently(this.provider.base.store, this.groupTakes.takeOne), (taken) => {
+      if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
+      // The commit's outcome may have arrived only after the session's lease was lost. The cleanup of that session then
+      // requeues the item, so take another one.
+      return taken.session.isLost() ? this.take : Effect.succeed(taken)
+    })
+  })
+
+  /**
+   * Called if a take has returned no item. Opens a new session or logs a warning, as needed. The caller then takes
+   * again.
+   */
+  handleMissing(taken: Unreadable | Prepared | SessionEnded): Effect.Effect<void, StoreError, any> {
+    const { base, label } = this.provider
+    if ("isPrepared" in taken) return Effect.void
+    // The session has ended. `renew` makes the next take use a new session, unless another fiber has replaced it
+    // already.
+    if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
+    return Effect.flatMap(Effect.all([Clock.Clock, base.store]), ([clock, { engine }]) => {
+      const now = monotonicMillis(clock)
+      if (now - this.warnedMillis < unreadableIntervalMillis) return Effect.void
+      this.warnedMillis = now
+      engine.reporter?.tally("unreadable", base.name).call(Cause.die(taken.why))
+      return Effect.logWarning(
+        `${label}: this process cannot read ${taken.unreadable}, and perhaps others, and leaves them for a process that can. ${taken.why}`
+      )
+    })
+  }
+
+  /**
+   * Takes an item, runs `handler` with it, and returns the handler's result. `end` acknowledges or requeues the item,
+   * and returns `false` if the item no longer belongs to this handler.
+   *
+   * If the lease was lost, the handler's success does not count, and the item is delivered again. This then takes
+   * another item and runs the handler again.
+   */
+  handle<B, E, R>(
+    handler: (held: H) => Effect.Effect<B, E, R>,
+    end: EndDelivery<H, B, E>,
+    { graceMillis, refusalOf }: HandleOptions<H>
+  ): Effect.Effect<B, E | StoreError, any> {
+    return Effect.uninterruptibleMask((restore) => {
+      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
+        Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
+          Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
+            Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
+              const refusal = refusalOf?.(held)
+              return refusal === undefined ? (isOver ? exit : next) : Effect.fail(refusal)
+            })
+          )
+        )
+      )
+      return next
+    })
+  }
+
+  /** Takes an item until the scope closes. */
+  scoped(end: EndDelivery<H, unknown, unknown>): Effect.Effect<H, StoreError, any> {
+    return Effect.uninterruptibleMask((restore) =>
+      Effect.tap(restore(this.take), (held) =>
+        Effect.addFinalizer((exit) => {
+          const finished = this.finish(held, exit, end, restore)
+          return Exit.isSuccess(exit)
+            ? failUnlessGone(finished, `${this.provider.label}: ${held.label}`)
+            : Effect.ignore(finished)
+        })
+      )
+    )
+  }
+
+  /**
+   * Like the method `end`, but after a success it waits until the store has confirmed that the item is gone, because
+   * the caller relies on that. Returns `false` if the handler has succeeded, but the item will be delivered again.
+   */
+  private finish<B, E>(
+    held: H,
+    exit: Exit.Exit<B, E>,
+    end: EndDelivery<H, B, E>,
+    restore: (wait: Effect.Effect<boolean, StoreError, any>) => typeof wait
+  ): Effect.Effect<boolean, StoreError, any> {
+    if (Exit.isFailure(exit)) return this.end(held, exit, end)
+    return Effect.flatMap(releaseAndConfirm(this.provider.base.store, end(held, exit), restore), (isOurs) =>
+      isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held))
+    )
+  }
+
+  /**
+   * Acknowledges or requeues an item after its handler has ended. If the store does not answer, that goes on in the
+   * background, so that the item does not stay in flight.
+   *
+   * Returns `false` if the handler's run does not count, because the lease is known to be lost: the handler has either
+   * succeeded in vain, or was interrupted by that loss. Otherwise returns `true`. That does not mean that the store has
+   * confirmed anything.
+   */
+  end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
+    if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
+      return Effect.as(this.warnOfLostItem(held), false)
+    let isOurs = true
+    const ending = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
+    return Effect.flatMap(releaseInBackground(this.provider.base.store, ending), () =>
+      isOurs
+        ? Effect.succeed(true)
+        : Effect.map(this.warnOfLostItem(held), (isRemoved) => isRemoved || Exit.isFailure(exit))
+    )
+  }
+
+  /**
+   * Warns that an item no longer belonged to its handler when the handler ended. Returns `true` if the item was removed
+   * meanwhile, and `false` if it will be delivered again.
+   */
+  private warnOfLostItem({ label, session, sinceMillis }: H): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { base } = this.provider
+      const { engine }: StoreShape = yield* base.store
+      if (engine.isClosing) {
+        yield* Effect.logWarning(
+          `${this.provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
+        )
+        return false
+      }
+      // If the session is intact, the item itself must have been removed. The store alone can't tell, because a lost
+      // session stays there until another process removes it.
+      if (
+        !session.isLost() &&
+        (yield* despiteOutages(
+          base.store,
+          base.operation("process.session", (tx) => Sessions.exists(tx, session))
+        ))
+      ) {
+        yield* Effect.logWarning(
+          `${this.provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`
+        )
+        return true
+      }
+      if (session.isOutdated()) {
+        yield* Effect.logWarning(
+          `${this.provider.label}: the store began a new epoch while the handler of ${label} ran, as after a move, a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
+        )
+        return false
+      }
+      const millis = (yield* base.now) - sinceMillis
+      const blockedMillis = Math.round(yield* session.longestBlock)
+      yield* Effect.logWarning(
+        `${this.provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
+          `What it did is not acknowledged, and ${label} will be delivered again. ` +
+          (blockedMillis > session.leaseMillis / 4
+            ? `The event loop of this process was blocked for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
+            : "The store did not acknowledge a heartbeat in time. If this happens often, set a longer Sessions.Lease")
+      )
+      return false
+    })
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * Runs the handler of a *leased* item: an item of a queue or a job, which this process has taken under its session. The
+ * handler is interrupted if the session ends. If its caller is interrupted, it may go on for a time, its *grace*.
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { identity } from "effect/Function"
+import { unavailable } from "../../../../backend/errors.ts"
+import { inMillis } from "../../../../backend/input/durations.ts"
+import type { StoreError } from "../../../../backend/StoreError.ts"
+import type { Session } from "../../../sessions/sessionContext.ts"
+import { inTimeSlices } from "../../../sessions/TimeSlices.ts"
+import { addHolderSession } from "../../../../stm/client/cutOff.ts"
+
+interface UnderSession {
+  readonly session: Pick<Session, "isLost" | "whenLost">
+}
+
+/** How a run ends whose handler has interrupted itself. */
+export const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
+
+/**
+ * Returns the exit of a handler, but turns an interruption into a failure if the handler has interrupted itself. An
+ * interrupted item is requeued without a backoff, so such a handler would otherwise run again at once, over and over.
+ *
+ * The interruption came from outside if the session is lost, or if the calling fiber is interrupted, too. To find out
+ * the latter, this runs an empty effect under `restore`, which is from that fiber's `uninterruptibleMask`. A pending
+ * interruption then takes effect.
+ */
+export const failIfInterruptedByItself = <B, E>(
+  { session }: UnderSession,
+  exit: Exit.Exit<B, E>,
+  restore: (self: Effect.Effect<void>) => Effect.Effect<void>
+): Effect.Effect<Exit.Exit<B, E>> =>
+  Exit.isSuccess(exit) || !Cause.hasInterruptsOnly(exit.cause) || session.isLost()
+    ? Effect.succeed(exit)
+    : Effect.map(Effect.exit(restore(Effect.void)), (caller) => (Exit.isFailure(caller) ? exit : interruptedByItself))
+
+/** Runs a handler in a fiber of its own, which is interrupted if the session ends. */
+export const runWhileLeased = <H extends UnderSession, A, E, R>(
+  held: H,
+  handler: (held: H) => Effect.Effect<A, E, R>,
+  running?: Set<Fiber.Fiber<unknown, unknown>>
+): Effect.Effect<A, E, R> =>
+  // A race with a single effect serves only to run that effect in a fiber of its own.
+  Effect.raceAllFirst([
+    Effect.withFiber((fiber) => {
+      running?.add(fiber)
+      const unsubscribe = held.session.whenLost(() => fiber.interruptUnsafe())
+      fiber.addObserver(() => {
+        unsubscribe()
+        running?.delete(fiber)
+      })
+      return Effect.updateContext(inTimeSlices(Effect.suspend(() => handler(held))), (context: Context.Context<R>) =>
+        addHolderSession(context, held.session)
+      )
+    })
+  ])
+
+/**
+ * Ends the scope of `takeLeased` with an error unless the store confirms that its item is gone. The type of a finalizer
+ * can't have an error, so the cast hides it. The type of `takeLeased` has the error instead.
+ */
+export const failUnlessGone = <R>(isGone: Effect.Effect<boolean, StoreError, R>, label: string) =>
+  Effect.filterOrFail(isGone, identity, () =>
+    unavailable(
+      `${label} lost its lease before its scope closed. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`
+    )
+  ) as Effect.Effect<unknown, never, R>
+
+export interface GraceOptions {
+  readonly grace?: Duration.Input | undefined
+}
+
+/** Calls `use` with the grace in milliseconds, if there is one. Fails with `InvalidInput` for a bad one. */
+export const withGraceOf = <A, E, R>(
+  options: GraceOptions | undefined,
+  use: (graceMillis: number | undefined) => Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  options?.grace === undefined ? use(undefined) : Effect.flatMap(inMillis("The grace of a handler", options.grace), use)
+
+/**
+ * Runs a handler, and returns its exit. If the caller is interrupted, the handler may go on for `graceMillis` before it
+ * is interrupted, too. Call this inside `uninterruptibleMask`, and pass the `restore` of that mask.
+ */
+export const exitWithinGrace = <A, E, R>(
+  handler: Effect.Effect<A, E, R>,
+  graceMillis: number | undefined,
+  restore: <B, E2, R2>(self: Effect.Effect<B, E2, R2>) => Effect.Effect<B, E2, R2>
+): Effect.Effect<Exit.Exit<A, E>, never, R> =>
+  graceMillis === undefined
+    ? Effect.exit(restore(handler))
+    : Effect.gen(function* () {
+        const fiber = yield* Effect.forkChild(handler, { startImmediately: true })
+        if (Exit.isFailure(yield* Effect.exit(restore(Fiber.await(fiber))))) {
+          yield* Effect.timeoutOption(Fiber.await(fiber), graceMillis)
+          fiber.interruptUnsafe()
+        }
+        return yield* Fiber.await(fiber)
+      })

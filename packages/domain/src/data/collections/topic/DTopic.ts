@@ -1,0 +1,720 @@
+/**
+ * `DTopic`: messages in a store for any number of readers. Each reader gets every message, in the order of the commits.
+ * A message stays until its time to live has passed, whether or not it was read.
+ *
+ * Conflicts: `publish` reads nothing, so publishers don't conflict. Readers don't disturb them. Two transactions that
+ * read the same subscription conflict. Cost: one cell per message, one per subscription.
+ *
+ * In the code, a *cursor* is the last part of a message's key. A reader's cursor is that of the last message that it
+ * has read (`Cursor.ts`).
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Random from "effect/Random"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { invalidInput } from "../../../backend/errors.ts"
+import type { Hint, SchemaHint } from "../../../backend/input/hints.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import { type NoPromise, withoutPromise } from "../../../backend/input/promises.ts"
+import { undefinedSelection } from "../../../backend/selections.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { epochOf } from "../../../core/commits/Version.ts"
+import { type Key, prefixEnd, type Stamp, successor } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import { fromCounter, toCounter } from "../../../core/values/Value.ts"
+import { withExpiry } from "../../../core/values/ValueMetadata.ts"
+import { eviction } from "../../expiry/reminders.ts"
+import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
+import { reportListening } from "../../../stm/waiting/listen.ts"
+import { countedHandler, reporterOf } from "../../../stm/run/counted.ts"
+import { encodeStamp, KeyOf } from "../../schema/Key.ts"
+import type { Migration } from "../../schema/SchemaRegistry.ts"
+import { nextPageLength } from "../../../stm/store/scan.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import { type StoreKey, storeIn } from "../../../stm/engine/StoreKey.ts"
+import type { Transaction } from "../../../stm/kernel/Transaction.ts"
+import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { onlyOutside } from "../../../stm/run/onlyOutside.ts"
+import { committedStamp } from "../../../stm/run/ownWrites.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
+import { withDescription } from "../base/Description.ts"
+import { checkFeatures } from "../base/features.ts"
+import { forPages, rangeOperation } from "../base/inPages.ts"
+import { liveItems } from "../base/Items.ts"
+import { type Cursor, cursorOf, cursorValue, millisOfTag, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
+import { maxPageMessages, Retention } from "./Retention.ts"
+
+export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
+
+/** A message and its position in the topic. */
+export interface Message<out A> {
+  readonly value: A
+  /** Its position. Pass it as `from` to continue after this message. Its Schema is `Key.StampSchema`. */
+  readonly position: Stamp
+  /**
+   * Whether this reader may have missed messages before this one. There are two causes:
+   * - Messages expired or were trimmed before the reader came to them.
+   * - The store has begun a new epoch, and may have lost messages. These may include messages that the reader has got
+   *   already. A subscription may also repeat messages then.
+   */
+  readonly hasMissed: boolean
+}
+
+/**
+ * Where to begin: with the oldest message that is kept, after a position, or with the newest `last` messages (at most
+ * 10,000).
+ */
+export type From = "start" | Stamp | { readonly last: number }
+
+/**
+ * A reader whose position is in the store. It keeps that `Store`, even where its caller provides another one, such as a
+ * tenant's. In a transaction of another store, its operations die with `NamespaceMismatch`.
+ *
+ * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
+ */
+export interface Subscription<out A, out R = Store> {
+  readonly name: string
+  /**
+   * Returns the next message and moves on, in the transaction around it. Waits for a message. If you record the result
+   * in the same transaction, each message counts exactly once.
+   *
+   * - Conflicts: other readers of this subscription, and removals of old messages.
+   * - Cost: 3 reads, 1 range, 1 write.
+   */
+  readonly take: Effect.Effect<Message<A>, StoreError, R | Transaction>
+  /**
+   * Runs a handler with the next message, then moves on. For work outside the store. If the handler fails or the
+   * process dies, the message comes again, so the handler must be idempotent. Use one process per subscription at a
+   * time: two would both handle the same message.
+   *
+   * - Errors: also those of the handler.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: 2 transactions.
+   */
+  readonly process: <B, E, R2>(
+    handler: (message: Message<A>) => Effect.Effect<B, E, R2> & NoPromise<B>
+  ) => Effect.Effect<B, E | StoreError, R | R2>
+  /**
+   * Moves to another position.
+   *
+   * - Conflicts: other readers of this subscription. With `last`, also publishers.
+   * - Cost: as `subscribe` for a new subscription.
+   */
+  readonly seek: (to: From) => Effect.Effect<void, StoreError, R>
+  /**
+   * Deletes the subscription. Its operations fail from then on.
+   *
+   * - Conflicts: none.
+   * - Cost: 2 writes, and no read.
+   */
+  readonly remove: Effect.Effect<void, StoreError, R>
+}
+
+/**
+ * A topic in a store. Each method is a transaction, or joins the one that it runs in.
+ *
+ * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
+ * with `Undecodable` there, and continues once it is upgraded.
+ *
+ * A message gets its position at its commit. So the transaction that publishes it can't take it, trim it away, or put a
+ * subscription after it. Such a call fails with `InvalidInput`.
+ *
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
+ */
+export interface DTopic<in out A, out R = Store> {
+  readonly name: string
+  /**
+   * Adds a message. Readers see it once the transaction has committed.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { DMap, DTopic, Store, Tx } from "@weft/domain"
+   *
+   * const orders = DMap.make("orders", { key: Schema.Int, value: Schema.String })
+   * const placed = DTopic.make("placed", { value: Schema.Int })
+   *
+   * // Readers hear of the order if, and only if, it was stored.
+   * const place = Tx.fn("place")(function* (id: number, item: string) {
+   *   yield* orders.set(id, item)
+   *   yield* placed.publish(id)
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   const billing = yield* placed.subscribe("billing")
+   *   yield* place(17, "a kettle")
+   *   yield* billing.process(({ value }) => Console.log("bill", value)) // => bill 17
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly publish: (value: A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Adds messages, in order.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   */
+  readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
+  /**
+   * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is
+   * of another store, or an import has replaced its message. To be sure that the stream has started before you publish,
+   * use `Changes.listen`.
+   * another store, or an import has replaced its message. `Changes.listen` waits until the stream has found its start.
+   *
+   * - Conflicts: none, each page is a transaction of its own.
+   * - Cost: 1 read and up to 2 ranges per page of at most 256 messages.
+   */
+  readonly messages: (options?: { readonly from?: From | undefined }) => Stream.Stream<Message<A>, StoreError, R>
+  /**
+   * Returns the subscription called `name`. If there is none, creates it, beginning with messages published from now
+   * on, or at `from`. It keeps its position across restarts.
+   *
+   * - Conflicts: writers of this subscription. If it is new and begins now or at `last`, also publishers.
+   * - Cost: 1 read. A new one costs 2 writes, and the search for its position, which reads the `last` messages.
+   */
+  readonly subscribe: (
+    name: string,
+    options?: { readonly from?: From | undefined }
+  ) => Effect.Effect<Subscription<A, R>, StoreError, R>
+  /**
+   * Returns the names of all subscriptions.
+   *
+   * - Conflicts: writers of any subscription, also its takes.
+   * - Cost: 1 range.
+   */
+  readonly subscriptions: Effect.Effect<ReadonlyArray<string>, StoreError, R>
+  /**
+   * Returns up to `limit` of the oldest messages. To read all, use `messages({ from: "start" })`.
+   *
+   * - Conflicts: writers up to the last message returned. With fewer than `limit`, also publishers.
+   * - Cost: 1 range.
+   */
+  readonly values: (page: { readonly limit: number }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Removes old messages, whether or not they were read: all up to a position, included, or all but the newest `last`.
+   * You need it only for messages that were published to stay for ever. Outside a transaction it removes them in steps.
+   *
+   * - Conflicts: other removals of these messages. With `last`, also publishers.
+   * - Cost: reads and deletes each message, 256 in a step.
+   */
+  readonly trim: (to: Exclude<From, "start">) => Effect.Effect<void, StoreError, R>
+}
+
+export interface MakeOptions<S extends Schema.Constraint, Id> {
+  readonly value: S & SchemaHint
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long a message stays after it was published. Default: 7 days. A change applies to messages that are published
+   * from then on. The others keep their expiry time. So one that was published with `Duration.infinity` stays until
+   * `trim`. Later messages still expire and are removed.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+/**
+ * Makes a topic called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Console, Effect, Schema } from "effect"
+ * import { DTopic, Store } from "@weft/domain"
+ *
+ * const placed = DTopic.make("placed", { value: Schema.Int })
+ *
+ * const program = Effect.gen(function* () {
+ *   const billing = yield* placed.subscribe("billing")
+ *   const shipping = yield* placed.subscribe("shipping")
+ *   yield* placed.publish(17)
+ *   yield* billing.process(({ value }) => Console.log("bill", value)) // => bill 17
+ *   yield* shipping.process(({ value }) => Console.log("ship", value)) // => ship 17
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const make = <S extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: Hint<"For capacity, use DQueue.make. For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
+): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DTopic.make", options, ["migrations", "timeToLive"])
+  const { store, timeToLive = "7 days", value } = options
+  // An eviction skips the messages that expire later than a message published now would (`Retention.ts`). So it needs
+  // the handle's time to live.
+  const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }) }
+  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
+  const retention = new Retention(base)
+  return withDescription(new Impl<S["Type"]>(base, retention), { kind: "DTopic", base, store, value })
+}
+
+/** Most messages that a reader can go back by number. */
+const maxLastMessages = 10_000
+
+const isPosition = (from: From | undefined): from is Stamp => typeof from === "object" && !("last" in from)
+
+class Impl<A> implements DTopic<A, any> {
+  readonly name: string
+  readonly #base: Collection<A>
+  readonly #names: KeyOf<string>
+  /** Prefix of the cells with the cursors of subscriptions: `(name, false, "subscription", subscription)`. */
+  readonly #subscriptionPrefix: Key
+  readonly #itemsEnd: Key
+  readonly #retention: Retention
+
+  constructor(base: Collection<A>, retention: Retention) {
+    this.name = base.name
+    this.#base = base
+    this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
+    this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
+    this.#itemsEnd = prefixEnd(base.items)
+    this.#retention = retention
+  }
+
+  /**
+   * Returns the cursor of a message's key. Throws if this transaction has published the message, because it gets its
+   * stamp only at the commit.
+   */
+  #cursorOf(key: Key): Cursor {
+    return committedStamp(this.name, key.slice(this.#base.items.length))
+  }
+
+  /** Returns the cursor from which a reader gets exactly the newest `count` messages, or all if there are fewer. */
+  #beforeLast(tx: TxView, count: number, until: Key = this.#itemsEnd): Cursor {
+    let end = until
+    // The first page is small, because the size of the messages is not known yet. Too many large messages would not fit
+    // into one response of the store.
+    for (let left = count + 1, limit = 16; ;) {
+      const found = tx.range({ start: this.#base.items, end, limit: Math.min(left, limit), reverse: true })
+      if (found.length < Math.min(left, limit)) return this.#retention.removedUpTo(tx)
+      end = found.at(-1)!.key
+      left -= found.length
+      if (left === 0) return this.#cursorOf(end)
+      limit = nextPageLength(tx, found)
+    }
+  }
+
+  readonly publish = (value: A) => this.publishAll([value])
+
+  readonly publishAll = (values: Iterable<A>) => {
+    const given = Array.from(values)
+    return Effect.flatMap(Random.next, (random) => this.#publish(given, random))
+  }
+
+  #publish(all: ReadonlyArray<A>, random: number) {
+    const published = forPages(this.#base, "publish", all, (tx, given) => {
+      const { expiring, items } = this.#base
+      const encoded = this.#base.values.convertAll(given, (value) => this.#base.values.encode(tx, value, items))
+      const expiry = this.#base.expiry(tx, undefined)
+      const tag = encodePart(tagOf(tx.nowMillis(), random))
+      for (const value of encoded) {
+        tx.append(items, tx.nextIndex(), tag, expiry === undefined ? value : withExpiry(value, expiry))
+      }
+      if (expiry !== undefined && given.length > 0) scheduleEviction(tx, expiring!, expiry, "ownWrite")
+    })
+    return Effect.asVoid(published)
+  }
+
+  /**
+   * Returns up to `max` messages after a cursor, and waits if there is none.
+   *
+   * A message that this process can't decode must not be skipped. So the result ends before such a message. If that
+   * message is the first, the read fails.
+   */
+  #readAfter(tx: TxView, cursor: Cursor, max: number): ReadonlyArray<Message<A>> {
+    const { items } = this.#base
+    let start = cursor === "" ? items : successor(items + cursor)
+    let hasMissed = this.#retention.removedUpTo(tx) > cursor
+    for (let limit = max; ;) {
+      const found = tx.range({ start, end: this.#itemsEnd, limit })
+      if (found.length === 0) throw retry
+      const live: Array<Item & Pick<Message<A>, "hasMissed">> = []
+      for (const { key, value } of found) {
+        const isExpired = this.#base.isExpired(tx, value, key)
+        if (!isExpired) live.push({ key, value, hasMissed })
+        hasMissed = isExpired
+      }
+      if (live.length > 0) {
+        const next = live.slice(0, max)
+        const read = this.#base.values.convertAll(next, ({ key, value }) =>
+          this.#base.values.decodeOrError(tx, value, key)
+        )
+        const messages: Array<Message<A>> = []
+        for (const [i, item] of next.entries()) {
+          const result = read[i]!
+          if (Result.isSuccess(result)) {
+            const position = positionOf(this.#cursorOf(item.key))
+            messages.push({ value: result.success, position, hasMissed: item.hasMissed })
+          } else if (i === 0) throw result.failure
+          else break
+        }
+        return messages
+      }
+      start = successor(found.at(-1)!.key)
+      limit = nextPageLength(tx, found)
+    }
+  }
+
+  #cursorAt(position: Stamp): Cursor {
+    const stamp = encodeStamp(position, `topic ${JSON.stringify(this.name)}`)
+    return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag))
+  }
+
+  /**
+   * Returns the cursor of a position. A position has a stamp and a *tag*, which tells apart the messages of different
+   * stores (`Cursor.ts`). It may lack its tag, for example if the application has stored it as a key. It then stands
+   * for whichever message has its stamp, so this takes the tag from that message.
+   */
+  #withTag(tx: TxView, position: Stamp): Cursor {
+    const stamp = this.#cursorAt(position)
+    if (position.tag !== undefined) return stamp
+    const start = this.#base.items + stamp
+    const [message] = tx.range({ start, end: prefixEnd(start), limit: 1 })
+    const cursor = message === undefined ? this.#retention.removedUpTo(tx) : this.#cursorOf(message.key)
+    return cursor.startsWith(stamp) ? cursor : stamp
+  }
+
+  /**
+   * Returns the cursor from which a reader starts. If `from` is `undefined`, that is after all messages that are there
+   * now.
+   */
+  #startCursor(tx: TxView, from: From | undefined): Cursor {
+    if (from === undefined) return this.#beforeLast(tx, 0)
+    if (from === "start") return this.#afterExpired(tx, this.#retention.removedUpTo(tx))
+    if ("last" in from) {
+      return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
+    }
+    const cursor = this.#withTag(tx, from)
+    return this.#isLost(tx, cursor) ? this.#beforeNewer(tx, cursor) : cursor
+  }
+
+  /**
+   * Returns the cursor for the argument of `trim` or `seek`. Throws for `undefined`, which `#startCursor` would take
+   * for the end of the topic. A `trim` would then remove all messages.
+   */
+  #targetCursor(tx: TxView, method: string, to: From): Cursor {
+    if (to === undefined) throw undefinedSelection(method, "its position")
+    return this.#startCursor(tx, to)
+  }
+
+  /**
+   * Checks that a reader's cursor belongs to this topic. Returns `false` if the topic has the cursor's message, or has
+   * removed it.
+   *
+   * Otherwise the topic does not know the message. If the cursor is of an earlier epoch, the store has lost that
+   * message, and this returns `true`. Any other cursor is of another store, and reading on could silently skip
+   * messages. So this throws `StoreError` (`InvalidInput`).
+   */
+  #isLost(tx: TxView, cursor: Cursor): boolean {
+    const { items } = this.#base
+    if (cursor <= this.#retention.removedUpTo(tx)) return false
+    const [next] = tx.range({ start: items + cursor, end: this.#itemsEnd, limit: 1 })
+    // An eviction may have removed the cursor's message from the middle of the topic. Of several expired messages in a
+    // row, it always leaves the last one (`Retention.ts`). So in that case the next message is an expired one.
+    if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value, next.key)))
+      return false
+    if (epochOfCursor(cursor) < tx.epoch) return true
+    throw unknownPosition(this.name)
+  }
+
+  /**
+   * Returns the cursor from which to read on after the store has lost the message of the cursor `lost`.
+   *
+   * Usually that is the place of the lost message. But a store can also forget which epoch it was in, as when Redis
+   * restarts empty. The store then commits in an earlier epoch, until a process that has seen the later epoch makes it
+   * begin a new one. Messages from that time are new, but their stamps sort before the cursor, so the reader would skip
+   * them.
+   *
+   * They can be recognized by their tags, because a tag has the time of publishing. So this moves the cursor back over
+   * the messages of earlier epochs whose tags are newer than the cursor's, at most `maxLastMessages`. Within the
+   * cursor's own epoch it ignores tags: publishers' clocks differ, and the stamps have the true order there.
+   */
+  #beforeNewer(tx: TxView, lost: Cursor): Cursor {
+    const { items } = this.#base
+    const { tag = Infinity } = positionOf(lost)
+    const isNewer = (key: Key) => {
+      const position = positionOf(this.#cursorOf(key))
+      return epochOf(position.version) < epochOfCursor(lost) && (position.tag ?? 0) > tag
+    }
+    let end = items + lost
+    for (let left = maxLastMessages, limit = 1; left > 0;) {
+      const found = tx.range({ start: items, end, limit, reverse: true })
+      const kept = found.find(({ key }) => !isNewer(key))
+      if (kept !== undefined) return this.#cursorOf(kept.key)
+      if (found.length < limit) return this.#retention.removedUpTo(tx)
+      end = found.at(-1)!.key
+      left -= found.length
+      limit = nextPageLength(tx, found)
+    }
+    return this.#cursorOf(end)
+  }
+
+  /**
+   * Moves a starting cursor past the expired messages that are not removed yet. Otherwise a new reader would get
+   * `hasMissed` for messages that had expired before it began.
+   */
+  #afterExpired(tx: TxView, cursor: Cursor): Cursor {
+    const { items } = this.#base
+    const start = cursor === "" ? items : successor(items + cursor)
+    const end = this.#itemsEnd
+    const [first] = liveItems(this.#base, tx, { start, end, limit: 1 })
+    const [last] = tx.range({ start, end: first?.key ?? end, limit: 1, reverse: true })
+    return last === undefined ? cursor : this.#cursorOf(last.key)
+  }
+
+  readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
+    onlyOutside(`${this.name}.messages`, {
+      inside: "Use `take` of a subscription there.",
+      outside: "Or run the stream outside."
+    }).pipe(
+      Effect.andThen(this.messagesFrom(from)),
+      Effect.flatMap(({ messages }) => Effect.as(reportListening, messages)),
+      Stream.unwrap
+    )
+
+  /**
+   * Runs the search for the start of a reader that begins "now". If this process publishes during the search, the
+   * result may lie after those messages, and the reader would miss them. So this moves the start back before them.
+   */
+  #beforeOwnMessages(search: Effect.Effect<{ cursor: Cursor; epoch: number }, StoreError, any>) {
+    return Effect.gen({ self: this }, function* () {
+      const { items, store } = this.#base
+      const { engine } = yield* storeIn(store)
+      const { firstOwn, found } = yield* engine.streamStarts.around(search)
+      if (found.cursor === "" || positionOf(found.cursor).version < firstOwn) return found
+      const until = items + this.#cursorAt({ version: firstOwn, index: 0 })
+      const earlier = this.#base.operation("messages", (tx) => this.#beforeLast(tx, 0, until))
+      return { cursor: yield* patiently(store, earlier), epoch: epochOf(firstOwn) }
+    })
+  }
+
+  /**
+   * Like `messages`, and also returns the position at which the stream begins. A client of a server needs that to
+   * resume if its connection breaks before the first message.
+   */
+  readonly messagesFrom = (from: From | undefined) => {
+    const begin = patiently(
+      this.#base.store,
+      this.#base.operation("messages", (tx) => {
+        if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: tx.epoch }
+        const cursor = this.#withTag(tx, from)
+        // Called only because it throws for a position of another store. A lost message is handled by each page below.
+        this.#isLost(tx, cursor)
+        return { cursor, epoch: epochOfCursor(cursor) }
+      })
+    )
+    return Effect.map(from === undefined ? this.#beforeOwnMessages(begin) : begin, (first) => {
+      let { cursor, epoch } = first
+      const page = inSmallSteps(maxPageMessages, (limit) =>
+        patiently(
+          this.#base.store,
+          this.#base.operation("messages", (tx) => {
+            const isLost = this.#isLost(tx, cursor)
+            return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit) }
+          })
+        )
+      )
+      const messages = Stream.fromEffectRepeat(
+        Effect.map(page, ({ isLost, messages }) => {
+          cursor = this.#cursorAt(messages.at(-1)!.position)
+          return messages.map((message, i) => {
+            const before = epoch
+            epoch = Math.max(epoch, epochOf(message.position.version))
+            return epoch > before || (isLost && i === 0) ? { ...message, hasMissed: true } : message
+          })
+        })
+      ).pipe(Stream.flattenIterable)
+      const start: From = cursor === "" ? "start" : positionOf(cursor)
+      return { start, messages }
+    })
+  }
+
+  readonly subscribe = (name: string, { from }: { readonly from?: From | undefined } = {}) => {
+    const create = this.#base.operation("subscribe", (tx) => {
+      const key = this.#subscriptionKey(name)
+      if (tx.get(key) !== undefined) return
+      const cursor = this.#startCursor(tx, from)
+      this.#base.values.registerCollection(tx)
+      tx.set(key, cursorValue(cursor))
+      tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : tx.epoch))
+    })
+    const { store } = this.#base
+    return Effect.map(Effect.andThen(create, store), (own): Subscription<A, any> => {
+      const { process, remove, seek, take } = this.subscription(name)
+      const inOwnStore = Effect.provideService(store, own)
+      return {
+        name,
+        take: inOwnStore(take),
+        process: (handler) =>
+          Effect.flatMap(store, (ofCaller) =>
+            inOwnStore(
+              process((message) => Effect.provideService(withoutPromise("handler", handler(message)), store, ofCaller))
+            )
+          ),
+        seek: (to) => inOwnStore(seek(to)),
+        remove: inOwnStore(remove)
+      }
+    })
+  }
+
+  /** Records a read and the age of its message, so that reports can tell how far a subscription is usually behind. */
+  #countRead(tx: TxView, subscription: string, { tag }: Stamp): void {
+    const tally = reporterOf(tx)?.part("take", this.name, subscription)
+    tally?.call()
+    if (tag !== undefined) tally?.waited(tx.nowMillis() - millisOfTag(tag))
+  }
+
+  #subscriptionKey(subscription: string): Key {
+    return this.#names.encode(this.#subscriptionPrefix, subscription)
+  }
+
+  /**
+   * Returns the key `(name, null, "epoch", subscription)`. Its cell has the epoch in which the subscription was last
+   * read, or the epoch of the position that it was set to. If the store's epoch is higher, the next message has
+   * `hasMissed`. An imported subscription has no such cell until its first read.
+   */
+  #epochKey(subscription: string): Key {
+    const name = this.#subscriptionKey(subscription).slice(this.#subscriptionPrefix.length)
+    return this.#base.meta + encodePart("epoch") + name
+  }
+
+  /**
+   * Returns the handle of a subscription without creating the subscription. A server uses this, because a client's call
+   * has only the name.
+   *
+   * `keepsEpoch` is for `process` of a client. The client reads a message, runs its handler, and only then calls `take`
+   * to move on. The store may have begun a new epoch in between. With `keepsEpoch`, `take` does not record that epoch,
+   * so the next message still has `hasMissed`.
+   */
+  readonly subscription = (name: string, keepsEpoch = false): Subscription<A, any> => {
+    const cursorIn = (tx: TxView): Cursor => {
+      tx.prefetch([this.#subscriptionKey(name), this.#epochKey(name)], [])
+      const cursor = tx.get(this.#subscriptionKey(name))
+      if (cursor === undefined) throw subscriptionRemoved(this.name, name)
+      return cursorOf(cursor)
+    }
+    const readOne = (tx: TxView, cursor: Cursor): Message<A> => {
+      const message = this.#readAfter(tx, cursor, 1)[0]!
+      const epoch = lastEpoch(tx)
+      return epoch !== undefined && epoch < tx.epoch ? { ...message, hasMissed: true } : message
+    }
+    const lastEpoch = (tx: TxView) => {
+      const value = tx.get(this.#epochKey(name))
+      return value && toCounter(value)
+    }
+    /**
+     * Moves the subscription past a message. `epoch` is the epoch in which the message was read, which may be over when
+     * a handler ends.
+     */
+    const moveAfter = (tx: TxView, { position }: Message<A>, epoch = tx.epoch) => {
+      if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
+      tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
+      this.#countRead(tx, name, position)
+    }
+    return {
+      name,
+      take: patiently(
+        this.#base.store,
+        this.#base.operation("take", (tx) => {
+          const message = readOne(tx, cursorIn(tx))
+          moveAfter(tx, message, keepsEpoch ? lastEpoch(tx) : tx.epoch)
+          return message
+        })
+      ),
+      process: (handler) =>
+        Effect.flatMap(
+          patiently(
+            this.#base.store,
+            this.#base.operation("process", (tx) => {
+              const cursor = cursorIn(tx)
+              return { cursor, message: readOne(tx, cursor), epoch: tx.epoch }
+            })
+          ),
+          ({ cursor, epoch, message }) =>
+            Effect.tap(
+              countedHandler(this.#base, () => withoutPromise("handler", handler(message)), name),
+              patiently(
+                this.#base.store,
+                this.#base.operation("process.acknowledge", (tx) => {
+                  // While the handler ran, another reader may have moved or removed the subscription. Its position is
+                  // then left alone.
+                  const now = tx.get(this.#subscriptionKey(name))
+                  if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
+                })
+              )
+            )
+        ),
+      seek: (to) =>
+        this.#base.operation("seek", (tx) => {
+          // Throws if the subscription was removed.
+          cursorIn(tx)
+          tx.set(this.#subscriptionKey(name), cursorValue(this.#targetCursor(tx, "seek", to)))
+          if (isPosition(to)) tx.set(this.#epochKey(name), fromCounter(epochOf(to.version)))
+        }),
+      remove: this.#base.operation("unsubscribe", (tx) => {
+        tx.delete(this.#subscriptionKey(name))
+        tx.delete(this.#epochKey(name))
+      })
+    }
+  }
+
+  get subscriptions() {
+    return this.#base.checkedOperation("subscriptions", (tx) =>
+      tx
+        .range({ start: this.#subscriptionPrefix, end: prefixEnd(this.#subscriptionPrefix) })
+        .map(({ key }) => decodePart(key, this.#subscriptionPrefix.length).part as string)
+    )
+  }
+
+  readonly values = (page?: { readonly limit: number }) =>
+    rangeOperation(this.#base, "values", (tx, rangePage) => {
+      // A caller without types may leave out the limit, or pass the topic to `Store.snapshot`.
+      if (page === undefined)
+        throw invalidInput(`A topic can't be read as a whole. Use values({ limit }) of ${JSON.stringify(this.name)}`)
+      const { items } = this.#base
+      const range = { start: items, end: this.#itemsEnd, limit: wholeNumber("The limit", page.limit) }
+      const live = rangePage.read(range, (cells) => liveItems(this.#base, tx, cells))
+      return this.#base.values.convertAll(live, ({ key, value }) => this.#base.values.decode(tx, value, key))
+    })
+
+  readonly trim = (to: Exclude<From, "start">) => {
+    const { expiring, items } = this.#base
+    return Effect.flatMap(
+      this.#base.operation("trim", (tx) => successor(items + this.#targetCursor(tx, "trim", to))),
+      (end) => {
+        const step = inSmallSteps(maxPageMessages, (limit) =>
+          this.#base.operation("trim", (tx) => {
+            const found = tx.range({ start: items, end, limit })
+            this.#retention.removeFirst(tx, found)
+            // This was the last step. The trimmed messages may have been long-lived, with expired messages behind them.
+            // These are at the front now, so an eviction can remove them.
+            if (found.length < limit) scheduleEviction(tx, expiring!, tx.nowMillis(), "ownWrite")
+            return found.length < limit
+          })
+        )
+        return Effect.asVoid(Effect.repeat(step, { until: (isDone) => isDone }))
+      }
+    )
+  }
+}
+
+const epochOfCursor = (cursor: Cursor): number => epochOf(positionOf(cursor).version)
+
+const unknownPosition = (topic: string): StoreError =>
+  invalidInput(
+    `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store or of another copy of this one, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
+  )
+
+const subscriptionRemoved = (topic: string, name: string): StoreError =>
+  invalidInput(
+    `The subscription ${JSON.stringify(name)} of topic ${JSON.stringify(topic)} was removed. Nothing was done. Subscribe again`
+  )

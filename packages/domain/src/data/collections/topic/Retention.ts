@@ -1,0 +1,145 @@
+/**
+ * Removes the expired messages of a topic.
+ *
+ * Messages usually expire in the order in which they were published, so they are removed from the front. After the time
+ * to live was shortened, the messages at the front are *long-lived*: they expire after later messages. Those later
+ * messages would then stay in the store. So a *sweep*, which here means a walk through the topic, passes the long-lived
+ * messages, and removes the expired messages behind them.
+ *
+ * A reader learns that it has missed messages when it finds an expired message. So a sweep leaves the last message of
+ * each run of expired messages.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { expiryOf } from "../../../core/values/ValueMetadata.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
+
+/** Messages that one transaction reads or removes at most. */
+export const maxPageMessages = 256
+
+/**
+ * A sweep starts over when a long-lived message that it has passed expires. It must then read all passed messages
+ * again. To limit that cost, it starts over no sooner than this many milliseconds for each message that it has passed.
+ */
+const restartMillisPerMessage = 1
+
+/** How far a sweep has come. */
+interface Sweep {
+  readonly from: Key
+  readonly startedMillis: number
+  /** The number of long-lived messages that the sweep has passed, and when the first of them expires. */
+  readonly passed: number
+  readonly passedExpiryMillis: number
+}
+
+/** What a step of an eviction returns. `nextMillis`: when the next step is due. */
+interface Step {
+  readonly nextMillis: number
+  readonly sweep?: Sweep | undefined
+}
+
+const never = Number.POSITIVE_INFINITY
+
+const expiresAt = ({ value }: Item): number => expiryOf(value) ?? never
+
+const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): number =>
+  Math.max(passedExpiryMillis, startedMillis + passed * restartMillisPerMessage)
+
+export class Retention {
+  /** Removes some expired messages. Returns when to go on, in milliseconds since 1970. */
+  readonly evict: Effect.Effect<number | undefined, StoreError, any>
+  private readonly base: Collection<any>
+  /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
+  private readonly removedKey: Key
+  /** The sweep of each engine. */
+  private readonly sweeps = new WeakMap<object, Sweep | undefined>()
+
+  constructor(base: Collection<any>) {
+    this.base = base
+    this.removedKey = base.meta + encodePart("expired")
+    const step = inSmallSteps(maxPageMessages, (limit) =>
+      base.operation("evict", (tx) => ({ store: tx.store, ...this.evictStep(tx, limit) }))
+    )
+    this.evict = Effect.map(step, ({ nextMillis, store, sweep }) => {
+      this.sweeps.set(store, sweep)
+      return nextMillis === never ? undefined : nextMillis
+    })
+  }
+
+  /** Returns the cursor before the first message that is stored. */
+  removedUpTo(tx: TxView): Cursor {
+    return cursorOf(tx.get(this.removedKey))
+  }
+
+  /** Removes the first messages of the topic. */
+  removeFirst(tx: TxView, messages: ReadonlyArray<Item>): void {
+    for (const { key } of messages) tx.delete(key)
+    if (messages.length > 0) tx.set(this.removedKey, cursorValue(messages.at(-1)!.key.slice(this.base.items.length)))
+  }
+
+  private page(tx: TxView, start: Key, limit: number): ReadonlyArray<Item> {
+    return tx.range({ start, end: prefixEnd(this.base.items), limit })
+  }
+
+  /** Whether a message expires later than a message that this process would publish now. */
+  private isLongLived(tx: TxView, message: Item): boolean {
+    return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.base.timeToLiveMillis
+  }
+
+  /** Removes expired messages from the front. Returns when to go on. */
+  evictFront(tx: TxView, limit: number): number {
+    return this.trimFront(tx, limit).nextMillis
+  }
+
+  private trimFront(tx: TxView, limit: number): { readonly nextMillis: number; readonly front?: Item } {
+    const now = tx.nowMillis()
+    // Read only one message at first. Even a short-lived process that only publishes comes here, and usually nothing
+    // has expired.
+    const first = this.page(tx, this.base.items, 1)
+    const found = first.some((message) => expiresAt(message) <= now) ? this.page(tx, this.base.items, limit) : first
+    const firstLive = found.findIndex((message) => expiresAt(message) > now)
+    this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
+    const front = found[firstLive]
+    if (front !== undefined) return { nextMillis: expiresAt(front), front }
+    return { nextMillis: found.length < limit ? never : now }
+  }
+
+  private evictStep(tx: TxView, limit: number): Step {
+    const now = tx.nowMillis()
+    const { front, nextMillis } = this.trimFront(tx, limit)
+    if (front === undefined || !this.isLongLived(tx, front)) return { nextMillis }
+    const last = this.sweeps.get(tx.store)
+    const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
+    const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
+    return this.sweep(tx, goesOn ? last : fresh, Math.max(2, limit))
+  }
+
+  /** Moves a sweep on by a page, up to the first message that is neither expired nor long-lived. */
+  private sweep(tx: TxView, before: Sweep, limit: number): Step {
+    const now = tx.nowMillis()
+    const found = this.page(tx, before.from, limit)
+    let { from, passed, passedExpiryMillis } = before
+    let nextMillis = found.length < limit ? never : now
+    for (const [i, message] of found.entries()) {
+      if (expiresAt(message) <= now) {
+        // Delete an expired message only when the next one has expired too, so that the last one in a row stays.
+        if (i > 0 && expiresAt(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
+        from = message.key
+      } else if (this.isLongLived(tx, message)) {
+        from = successor(message.key)
+        passed++
+        passedExpiryMillis = Math.min(passedExpiryMillis, expiresAt(message))
+      } else {
+        nextMillis = expiresAt(message)
+        break
+      }
+    }
+    const sweep = { ...before, from, passed, passedExpiryMillis }
+    return { sweep, nextMillis: Math.min(nextMillis, restartMillisOf(sweep)) }
+  }
+}

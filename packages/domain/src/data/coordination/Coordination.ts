@@ -1,0 +1,109 @@
+/**
+ * Mutexes, read-write locks, semaphores, latches, barriers and leader elections between the processes of a store:
+ * `Coordination.mutex("nightly").withLock(work)`. Within one process, use `Store.layerMemory`, or Effect's own
+ * `Semaphore` and `Latch`.
+ *
+ * Work under a lock is safe even if its process pauses and loses the lock. Each transaction of the lock's own `Store`
+ * checks that the lock is still held, or it can't commit. A write through another `Store` needs the lock's `token`.
+ */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { electionTree, mutexTree } from "../../core/locks/CoordinationCells.ts"
+import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
+import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
+import * as StoreLock from "../locks/StoreLock.ts"
+import { Store } from "../../stm/store/Store.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
+import { makeSemaphore } from "./internal/semaphore.ts"
+import { requests as requestsIn, StoreModeLock } from "./internal/StoreModeLock.ts"
+import { StoreBarrier, StoreElection, StoreLatch } from "./internal/StoreSynchronizers.ts"
+
+export type {
+  Barrier,
+  Compatible,
+  Coordination,
+  Election,
+  Holds,
+  Latch,
+  ModeLock,
+  ModeOptions,
+  ModeStatus,
+  NamedStatus,
+  Passage,
+  ReadWriteLock,
+  Semaphore,
+  Term
+} from "./CoordinationTypes.ts"
+
+export interface Options<Id = Store> {
+  /** Store to use. Take the store of the data that the locks protect. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * Requests that may wait at once, over all processes of the store. Counted for each lock with modes, and for all
+   * mutexes and read-write locks together. The next one fails with `Overloaded`. Default 100,000.
+   */
+  readonly maxWaiters?: number | undefined
+}
+
+/**
+ * Makes coordination tools in a store. All processes of the store share their names.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { Coordination, Store } from "@weft/domain"
+ *
+ * const tools = Coordination.make({ maxWaiters: 1000 })
+ * const paymentCalls = tools.semaphore("payment calls", { permits: 3 })
+ * const charge = (order: number) => paymentCalls.take().withLock(Effect.succeed(`paid ${order}`))
+ *
+ * const program = Effect.gen(function* () {
+ *   // At most three calls run at a time, over all processes.
+ *   console.log(yield* Effect.forEach([17, 18], charge, { concurrency: "unbounded" })) // => [ 'paid 17', 'paid 18' ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> => {
+  // Without a store among the options, Id is Store.
+  const store = options.store ?? (Store as StoreKey<any>)
+  const maxWaiters = options.maxWaiters ?? defaultMaxWaiters
+  const tree = StoreLock.make(mutexTree, { store, maxWaiters })
+  const elections = StoreLock.make(electionTree, { store, maxWaiters })
+  const described = <A extends object>(handle: A, tool?: Tool): A =>
+    withLockDescription(handle, { kind: "coordination", store, maxWaiters, tool })
+  return described<Coordination<Id>>({
+    mutex: (name, request) => described(tree.request({ write: [[name]] }, request), { kind: "mutex", name, request }),
+    readWriteLock: (name, request) =>
+      described(
+        { name, read: tree.request({ read: [[name]] }, request), write: tree.request({ write: [[name]] }, request) },
+        { kind: "readWriteLock", name, request }
+      ),
+    semaphore: (name, { permits }) =>
+      described(makeSemaphore(name, permits, { store, maxWaiters }), { kind: "semaphore", name, permits }),
+    modes: (name, modes) =>
+      described(new StoreModeLock(name, "lock with modes", modes, { store, maxWaiters }), {
+        kind: "modes",
+        name,
+        modes
+      }),
+    latch: (name, { count }) => described(new StoreLatch(name, count, store), { kind: "latch", name, count }),
+    barrier: (name, { parties }) =>
+      described(new StoreBarrier(name, parties, store), { kind: "barrier", name, parties }),
+    election: (name) => described(new StoreElection(name, elections, store), { kind: "election", name })
+  })
+}
+
+/**
+ * Returns who holds or waits for any semaphore or lock with modes. `Lock.names` has all other locks.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Conflicts: none with the locks, which it only reads.
+ * - Cost: 1 read per request.
+ */
+export const requests: Effect.Effect<ReadonlyArray<NamedStatus>, StoreError, Store> = requestsIn(Store)
+
+const { barrier, election, latch, modes, mutex, readWriteLock, semaphore } = make()
+export { barrier, election, latch, modes, mutex, readWriteLock, semaphore }

@@ -1,0 +1,211 @@
+/**
+ * Takes, changes and releases locks for the client of a server, under the client's session (`ClientSessions.ts`). All
+ * state is in the store, and each function is idempotent for its request id. So any server can continue what another
+ * one has begun.
+ *
+ * A *record* is the cleanup action of one request in its session. Its key ends with the request's stamp.
+ */
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import * as Version from "../../../core/commits/Version.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { stampBytes } from "../../../core/keys/KeyCodec.ts"
+import { barrierRecordPrefix, modesRecordPrefix } from "../../../core/locks/CoordinationCells.ts"
+import * as Cells from "../../../core/locks/LockCells.ts"
+import * as Rules from "../../../core/locks/LockRules.ts"
+import { cleanupOf, type Unlock } from "../../../core/sessions/SessionCells.ts"
+import { HeldLock } from "../../locks/internal/HeldLock.ts"
+import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import * as lockOps from "../../locks/internal/lockOps.ts"
+import * as Lock from "../../locks/LockTree.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import type { ClientRequest, RequestId } from "../../sessions/ClientRequests.ts"
+import * as ClientSessions from "../../sessions/ClientSessions.ts"
+import type * as Sessions from "../../sessions/Sessions.ts"
+import type { Engine } from "../../../stm/engine/Engine.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import * as Operation from "../../../stm/run/Operation.ts"
+import { versioned } from "../../../stm/run/withVersion.ts"
+import * as modeOps from "./modeOps.ts"
+
+type Failure = Lock.LockError | StoreError
+
+/** The kinds of records that a request can have in its session. */
+export type RecordKind = "lock" | "modes" | "barrier"
+
+const recordPrefixes = { lock: Cells.recordPrefix, modes: modesRecordPrefix, barrier: barrierRecordPrefix }
+
+/** Returns the key of the record that transactions under a lock read. */
+export const recordKey = (sid: string, kind: RecordKind, stamp: Key): Key => recordPrefixes[kind](sid) + stamp
+
+/** Returns whether the store has begun a new epoch since a request was made. */
+export const isOutdated = (engine: Engine, stamp: Key): boolean =>
+  stamp < stampBytes(Version.make(Math.max(0, engine.epoch), 0), 0)
+
+export interface Grant {
+  readonly stamp: Key
+  readonly token: number
+}
+
+/** Returns the grant of the innermost lock. */
+export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) => {
+  // A server takes only locks in a store.
+  const { stamp, token } = holding.at(-1) as HeldRecord<unknown>
+  return { stamp, token }
+})
+
+/**
+ * For each session, completes when its last release has ended. `request` waits for that. A client sends its next
+ * request right after a release, without waiting for the response. If the request overtook the release, it would queue
+ * behind the client's own lock, which costs more commits and counts towards `maxWaiters`.
+ */
+const lastReleases = sharedByCopies("lastReleases", () => new WeakMap<Sessions.Session, Deferred.Deferred<void>>())
+
+/**
+ * Runs `self` for a client. `self` requests one lock, or arrives at one barrier. The request stays in the store until
+ * the client calls `release`, even if `self` fails or is interrupted. `tree` is the name of the lock's tree, if it is
+ * in one.
+ */
+export const request = <A, Id>(
+  store: StoreKey<Id>,
+  tree: string | undefined,
+  client: ClientRequest,
+  self: Effect.Effect<A, Failure, Id>
+): Effect.Effect<A, Failure, Id> => {
+  const requested = Effect.flatMap(ClientSessions.current(store), (session) => {
+    const released = lastReleases.get(session)
+    const own = Effect.provideService(self, ClientRequests.Current, client)
+    return released === undefined ? own : Effect.andThen(Deferred.await(released), own)
+  })
+  if (tree === undefined || client.holding.length === 0) return requested
+  return Effect.flatMap(load(store, tree, client.holding), (held) =>
+    Effect.provideService(requested, Lock.Holding, held)
+  )
+}
+
+/**
+ * Reads the locks with these stamps, and leaves out those that the client no longer has in this tree. The token of each
+ * is computed from the version of this read.
+ */
+const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string, stamps: ReadonlyArray<Key>) {
+  const session = yield* ClientSessions.current(store)
+  const { engine } = Context.getUnsafe(yield* Effect.context(), store)
+  const target = { tree, prefix: Cells.treePrefix(tree), store, engine }
+  const { value: records, version } = yield* versioned(store, `lock.${tree}.held`, (tx) => {
+    const keys = stamps.map((stamp) => recordKey(session.id, "lock", stamp))
+    tx.prefetch(keys, [])
+    return keys.map((key) => recordIn(tx, target.prefix, key))
+  })
+  return records.flatMap((record, i) => {
+    const held = record && new HeldLock(target, session, stamps[i]!, record)
+    return held?.recordGrant(version) ? [held] : []
+  })
+})
+
+/**
+ * Returns the record of a lock in this tree. The key comes from a client, so it may also be the record of a lock in
+ * another tree, or that of an upgrade request. The result is then `undefined`.
+ */
+const recordIn = (tx: TxView, tree: Key, key: Key): Unlock | undefined => {
+  const value = tx.get(key)
+  // The records of tree locks have this kind.
+  const record = value && (cleanupOf(value) as Unlock)
+  return record?.tree === tree && record.upgrades === undefined ? record : undefined
+}
+
+/** Ends a request, whether it holds, waits, or has not come yet. */
+export const release = <Id>(
+  store: StoreKey<Id>,
+  kind: RecordKind,
+  id: RequestId
+): Effect.Effect<void, StoreError, Id> =>
+  Effect.flatMap(ClientSessions.current(store), (session) => {
+    const released = Deferred.makeUnsafe<void>()
+    return Effect.acquireUseRelease(
+      Effect.sync(() => lastReleases.set(session, released)),
+      () => Operation.makeRelaxed(store, "lock.release", (tx) => end(tx, session, kind, id)),
+      () => Deferred.succeed(released, undefined)
+    )
+  })
+
+const end = (tx: TxView, session: Sessions.Session, kind: RecordKind, id: RequestId): void => {
+  const stamp = ClientRequests.end(tx, session, id)
+  if (stamp === undefined) return
+  if (kind === "lock") lockOps.release(tx, recordKey(session.id, kind, stamp))
+  else modeOps.release(tx, recordKey(session.id, kind, stamp))
+}
+
+/** A change of a held lock in a tree. */
+export interface Change {
+  readonly tree: string
+  /** Stamp of the lock. */
+  readonly stamp: Key
+  readonly claims: Required<Lock.Claims>
+}
+
+const nodesOf = ({ read, write }: Change["claims"]) => Rules.expand(read.map(Lock.chain), write.map(Lock.chain))
+
+const labelOf = (tree: string): string => `lock tree "${tree}"`
+
+/**
+ * Adds claims to a lock that the client holds, and returns its new token. If that fails, the client must call
+ * `downgrade` to take the attempt back.
+ */
+export const upgrade = <Id>(
+  store: StoreKey<Id>,
+  { claims, stamp, tree }: Change,
+  client: ClientRequest
+): Effect.Effect<number, Failure, Id> => {
+  const attempt = Effect.flatMap(load(store, tree, [stamp]), ([held]) =>
+    held === undefined
+      ? Effect.fail(lockErrors.lost(labelOf(tree)))
+      : // `load` gives a token even to a request that still waits. So check first that the lock is granted.
+        Effect.flatMap(held.isGranted, (isGranted) =>
+          isGranted
+            ? Effect.map(held.upgrade(nodesOf(claims)), () => held.token)
+            : Effect.fail(lockErrors.notHeld(labelOf(tree)))
+        )
+  )
+  const others = { id: client.id, holding: client.holding.filter((other) => other !== stamp) }
+  // Another server may have completed the upgrade meanwhile. The upgrade's own record is then gone, which looks like a
+  // lost lock. The second attempt finds out whether the lock is still there.
+  return request(
+    store,
+    tree,
+    others,
+    Effect.catchReason(attempt, "LockError", "LockLost", () => attempt)
+  )
+}
+
+/**
+ * Reduces a lock to fewer claims. `abandoned` is the id of an upgrade that the client has given up. The same commit
+ * ends that request.
+ */
+export const downgrade = <Id>(
+  store: StoreKey<Id>,
+  { claims, stamp, tree }: Change,
+  id: RequestId,
+  abandoned: RequestId | undefined
+): Effect.Effect<void, Failure, Id> =>
+  Effect.flatMap(ClientSessions.current(store), (session) => {
+    const nodes = nodesOf(claims)
+    const key = recordKey(session.id, "lock", stamp)
+    const reduce = Operation.make(store, `lock.${tree}.downgrade`, (tx) => {
+      if (abandoned !== undefined) end(tx, session, "lock", abandoned)
+      const record = recordIn(tx, Cells.treePrefix(tree), key)
+      if (record === undefined) return false
+      // This request was applied before, and the client has sent it again. Applying it twice could undo a later
+      // upgrade.
+      if (ClientRequests.find(tx, session, id) !== undefined) return true
+      const uncovered = Rules.uncovered(record.nodes, nodes).at(-1)
+      if (uncovered !== undefined) throw lockErrors.notCovered(labelOf(tree), uncovered.node)
+      ClientRequests.end(tx, session, id)
+      return lockOps.downgrade(tx, key, nodes)
+    })
+    return Effect.flatMap(reduce, (isHeld) => (isHeld ? Effect.void : Effect.fail(lockErrors.lost(labelOf(tree)))))
+  })

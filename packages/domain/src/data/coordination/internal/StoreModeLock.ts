@@ -1,0 +1,228 @@
+/**
+ * Implements `Coordination.modes` and, through `semaphore.ts`, `Coordination.semaphore`. Each mode has a function that
+ * says with which holders it is compatible. A semaphore is such a lock with one mode.
+ *
+ * A request is one commit, which also grants it if the queue is empty. Otherwise the request waits as
+ * `HeldModeRequest.ts` says. Nothing polls. A release is one commit.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import * as KeyDecode from "../../../core/keys/KeyDecode.ts"
+import * as Cells from "../../../core/locks/CoordinationCells.ts"
+import { definitionOf, type Modes } from "../../../core/locks/ModeRules.ts"
+import { lockName } from "../../../core/reports/Stats.ts"
+import { countedLock } from "../../locks/internal/countedLock.ts"
+import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
+import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
+import { heldIfGranted } from "../../locks/internal/HeldRecord.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
+import {
+  type Asking,
+  enqueue,
+  limitWait,
+  lookingOnce,
+  type Requester,
+  requestUnderSession,
+  waitingOf
+} from "../../locks/internal/requestUnderSession.ts"
+import type * as Lock from "../../locks/LockTree.ts"
+import { outsideLocks } from "../../../stm/run/eventually.ts"
+import { ownerOf } from "../../sessions/SessionEnd.ts"
+import type { Engine } from "../../../stm/engine/Engine.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { assume, assumeEmpty } from "../../../stm/reads/guesses.ts"
+import * as Operation from "../../../stm/run/Operation.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
+import { HeldCustomMode, HeldModeRequest, HeldPermits } from "./HeldModeRequest.ts"
+import * as modeOps from "./modeOps.ts"
+
+type LockRequest = Asking & ModeOptions
+
+type Failure = Lock.LockError | StoreError
+
+const statusOf = ({ granted, mode, owner, stamp, weight }: modeOps.StoredRequest): ModeStatus<string> => ({
+  mode,
+  weight,
+  owner,
+  state: granted ? "holds" : "waits",
+  stamp: (KeyDecode.decodePart(stamp, 0).part as { readonly version: number }).version
+})
+
+/** Returns who holds or waits for which lock with modes, or semaphore. Reads one cell for each. */
+export const requests = <Id>(store: StoreKey<Id>): Effect.Effect<ReadonlyArray<NamedStatus>, StoreError, Id> =>
+  outsideLocks(
+    Operation.make(store, "coordination.requests", (tx) =>
+      modeOps.listAll(tx).map((request) => ({ ...statusOf(request), kind: request.kind, name: request.name }))
+    )
+  )
+
+export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
+  readonly name: string
+  readonly status: Effect.Effect<ReadonlyArray<ModeStatus<M>>, StoreError, Id>
+  private readonly store: StoreKey<Id>
+  private readonly queue: modeOps.LockQueue
+  private readonly maxWaiters: number
+  private readonly nameInReports: () => string
+  /**
+   * The stores in which this process's last request for permits has found other requests ahead of it. See `appendOf`.
+   */
+  private readonly shared = new WeakSet<Engine>()
+
+  /** The names of the modes must be the same in all processes. Only a semaphore has `permits`, which may differ. */
+  constructor(
+    name: string,
+    kind: string,
+    modes: Modes<M>,
+    options: { readonly store: StoreKey<Id>; readonly maxWaiters: number; readonly permits?: number }
+  ) {
+    this.name = name
+    this.store = options.store
+    this.maxWaiters = options.maxWaiters
+    this.nameInReports = () => lockName(kind, [name])
+    const label = `${kind} "${name}"`
+    // Only called with modes of M.
+    const known = modes as unknown as Modes
+    const { permits } = options
+    const definition = permits === undefined ? definitionOf(known) : Cells.semaphoreDefinition(permits)
+    this.queue = { label, prefix: Cells.modesPrefix(kind, name), modes: known, definition, permits }
+    this.status = outsideLocks(
+      Operation.make(this.store, `${label}.status`, (tx) =>
+        modeOps.list(tx, this.queue).map((request) => ({ ...statusOf(request), mode: request.mode as M }))
+      )
+    )
+  }
+
+  readonly lock = (mode: M, options: ModeOptions = {}): Lock.AnyLock<Id> => {
+    const take = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquire(mode, { ...options, deadline, restore })
+      )
+    const ifFree = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquireIfFree(mode, { ...options, deadline, restore, ifFree: true })
+      )
+    return {
+      ...countedLock(this.store, this.nameInReports, {
+        withLock: (self) =>
+          Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
+        withLockIfFree: <A, E, R>(self: Effect.Effect<A, E, R>) =>
+          Effect.uninterruptibleMask((restore) =>
+            Effect.flatMap(ifFree(restore), (held): Effect.Effect<Option.Option<A>, E | Lock.LockError, R | Id> =>
+              held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
+            )
+          )
+      }),
+      scoped: Effect.map(
+        holdInScope(take, (held) => held.release),
+        (held): Lock.Hold<Id> => ({ token: held.token, guard: (self) => held.guard(self) })
+      )
+    }
+  }
+
+  private acquire(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id>, Failure, Id> {
+    const { queue, store, maxWaiters } = this
+    return this.request(mode, options, (requester, wanted) =>
+      Effect.flatMap(
+        enqueue(store, `${queue.label}.request`, requester, this.appendOf(requester, wanted), [modeOps.frontOf(queue)]),
+        (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
+          if (queued === undefined) return Effect.succeed(undefined)
+          const held = this.toHeld(requester, queued.stamp, wanted)
+          held.recordGrant(queued.version)
+          if (queued.isGranted) return Effect.succeed(held)
+          const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
+          const granted = patiently(store, held.awaitGrant(maxWaiters))
+          return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
+        }
+      )
+    )
+  }
+
+  private acquireIfFree(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> {
+    const { queue, store } = this
+    let holders: ReadonlyArray<string> = []
+    const requested = this.request(mode, options, (requester, wanted) =>
+      Effect.flatMap(
+        enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) => {
+          const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
+          if (result === "taken") holders = modeOps.list(tx, queue).map(({ sid }) => sid)
+          return result
+        }),
+        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted))
+      )
+    )
+    return despiteDeadHolders(store, options, requested, () => holders)
+  }
+
+  /**
+   * Returns the step that queues a request.
+   *
+   * A request for permits guesses that the queue is empty. If that is right, one round trip both queues and grants it.
+   * A wrong guess costs another round trip. So if the last request has found others ahead, this one does not guess. It
+   * only queues, and reads the queue afterwards.
+   */
+  private appendOf({ client, engine, nonce, session }: Requester, wanted: modeOps.RequestFields) {
+    const { queue } = this
+    if (queue.permits === undefined) return (tx: TxView) => modeOps.request(tx, queue, session, nonce, wanted)
+    const front = modeOps.frontOf(queue)
+    // For a client's request, the server has already fetched the session's cell and the front of the queue. A guess
+    // would save nothing.
+    const guesses = client === undefined
+    return lookingOnce((tx, looks) => {
+      if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
+      const isEmpty = looks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
+      return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
+    }, !this.shared.has(engine))
+  }
+
+  private toHeld(requester: Requester, stamp: Key, { owner, weight }: modeOps.RequestFields): HeldModeRequest<Id> {
+    const { queue, shared, store } = this
+    const { client, engine, nonce, session } = requester
+    const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
+    // A grant may also grant the requests behind it, for which it calls their compatibility functions. A server does
+    // not have the functions of a client, only that client's answers for its own request. These must not decide for
+    // other requests, so a client's grant grants no others.
+    if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
+    const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
+    return new HeldPermits(held, { weight, permits: queue.permits }, onLook)
+  }
+
+  /** Makes a request under this process's session. If it doesn't complete, it is removed. */
+  private request<A>(
+    mode: M,
+    options: LockRequest,
+    ask: (requester: Requester, wanted: modeOps.RequestFields) => Effect.Effect<A | undefined, Failure, Id>
+  ): Effect.Effect<A, Failure, Id> {
+    const { queue, store } = this
+    const { owner, weight = 1 } = options
+    const refused = lockErrors.invalidModeRequest(queue.label, queue.modes, mode, weight)
+    if (refused !== undefined) return Effect.fail(refused)
+    return requestUnderSession(
+      store,
+      queue.label,
+      waitingOf(options),
+      (requester, fiber) => {
+        const holding =
+          requester.client?.holding ??
+          heldLocksOf(fiber).flatMap((held) =>
+            HeldModeRequest.is(held) && held.engine === requester.engine && held.queue.prefix === queue.prefix
+              ? [held.stamp]
+              : []
+          )
+        const named = owner ?? ownerOf(requester.session, fiber)
+        const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
+        return ask(requester, { mode, weight, owner: named, since, holding })
+      },
+      (tx, { nonce, session, stamp }) => {
+        const records = Cells.modesRecordPrefix(session.id)
+        if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
+        else modeOps.release(tx, records + stamp)
+      }
+    )
+  }
+}

@@ -1,0 +1,299 @@
+/**
+ * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is
+ * one step of a transaction.
+ *
+ * A request has two cells with the same stamp: its *position* in the queue of the lock, and its *record*, the cleanup
+ * action in its session. The record has a *nonce*, by which a process finds a request whose stamp it never learned.
+ * `StoreModeLock.ts` and `HeldModeRequest.ts` run these steps.
+ */
+import { memoize } from "effect/Function"
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { stampBytes } from "../../../core/keys/KeyCodec.ts"
+import * as KeyDecode from "../../../core/keys/KeyDecode.ts"
+import * as Cells from "../../../core/locks/CoordinationCells.ts"
+import { stampOf } from "../../../core/locks/LockCells.ts"
+import { countGrantable, type Modes, permitModes, tally, reasonNeverGranted } from "../../../core/locks/ModeRules.ts"
+import { countGranted, type Demand, firstLimit, TicketsAhead } from "../../../core/locks/TicketsAhead.ts"
+import {
+  type Remove,
+  type Ticket,
+  cleanupOf,
+  cleanupValue,
+  isOpen,
+  type SessionRef
+} from "../../../core/sessions/SessionCells.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import type { Appended } from "../../locks/internal/requestUnderSession.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { oncePerAttempt } from "../../../stm/run/oncePerAttempt.ts"
+import type { NamedStatus } from "../CoordinationTypes.ts"
+
+/** Most *followers* of a grant: waiting requests behind it that the same commit grants, too. */
+const maxFollowers = 256
+
+/** The queue of one lock. */
+export interface LockQueue {
+  readonly label: string
+  readonly prefix: Key
+  readonly modes: Modes
+  readonly definition: string
+  /** Set only for a semaphore: its number of permits. Other processes may have queued requests with another number. */
+  readonly permits: number | undefined
+}
+
+export interface StoredRequest extends Cells.StoredModeRequest {
+  readonly stamp: Key
+}
+
+/** Fields of a request that the caller chooses. */
+export type RequestFields = Pick<Cells.StoredModeRequest, "mode" | "weight" | "owner" | "since" | "holding">
+
+const readRequest = (tx: TxView, queue: LockQueue, key: Key): Cells.StoredModeRequest | undefined => {
+  const value = tx.get(key)
+  return value === undefined ? undefined : checkDefinition(queue, Cells.fromValue(value))
+}
+
+/** Throws if other processes use this lock with another definition. */
+const checkDefinition = (queue: LockQueue, value: Cells.StoredModeRequest): Cells.StoredModeRequest => {
+  if (value.definition === queue.definition || queue.permits !== undefined) return value
+  throw lockErrors.otherDefinition(queue.label, value.definition, queue.definition)
+}
+
+const readRequests = (tx: TxView, queue: LockQueue, before?: Key): ReadonlyArray<StoredRequest> => {
+  const { prefix } = queue
+  const end = before === undefined ? prefixEnd(prefix) : prefix + before
+  const requests = tx
+    .range({ start: prefix, end })
+    .map(({ key, value }) => ({ ...checkDefinition(queue, Cells.fromValue(value)), stamp: stampOf(key) }))
+  return queue.permits === undefined ? requests : withGrants(requests)
+}
+
+const demandOf = ({ definition, weight }: Cells.StoredModeRequest): Demand => ({
+  weight,
+  permits: Cells.permitsOf(definition)
+})
+
+/**
+ * `demandOf` for a stored value. It is cached, because all waiters of a process read the same values, and decoding them
+ * would take most of their time.
+ */
+const storedDemandOf = /* @__PURE__ */ memoize((value: Value): Demand => demandOf(Cells.fromValue(value)))
+
+/** Marks the requests for a semaphore that hold their permits. */
+const withGrants = <R extends StoredRequest>(requests: ReadonlyArray<R>): ReadonlyArray<R> => {
+  const holders = countGranted(requests.map(demandOf))
+  return requests.map((request, i) => ({ ...request, granted: i < holders }))
+}
+
+/** All requests for locks with modes, whatever their names. */
+export const listAll = (tx: TxView): ReadonlyArray<StoredRequest & Pick<NamedStatus, "kind" | "name">> => {
+  const all = tx.range({ start: Cells.modesRoot, end: prefixEnd(Cells.modesRoot) }).map(({ key, value }) => {
+    const [, , kind, name] = KeyDecode.decode(key)
+    const request = Cells.fromValue<Cells.StoredModeRequest>(value)
+    return { ...request, stamp: stampOf(key), kind: kind as NamedStatus["kind"], name: name as string }
+  })
+  const queues = Map.groupBy(all, ({ kind, name }) => `${kind}/${name}`)
+  return [...queues.values()].flatMap((queue) => (queue[0]!.kind === "semaphore" ? withGrants(queue) : queue))
+}
+
+/**
+ * The range of the first request in the queue. A new request reads only this. If it read the whole queue, simultaneous
+ * requests would conflict with each other.
+ */
+export const frontOf = ({ prefix }: LockQueue): Range => ({ start: prefix, end: prefixEnd(prefix), limit: 1 })
+
+/** The value of a request's record. */
+export const recordValue = ({ prefix }: LockQueue, nonce: string) => cleanupValue({ kind: "ticket", prefix, nonce })
+
+const isCompatible = (
+  { modes, label }: LockQueue,
+  { mode, weight }: RequestFields,
+  holders: ReadonlyArray<StoredRequest>
+): boolean => {
+  try {
+    return modes[mode]!(tally(holders), weight)
+  } catch (cause) {
+    throw lockErrors.compatibilityThrew(label, mode, cause)
+  }
+}
+
+/** Writes a record and its position in the queue with one stamp. Returns the index of the stamp. */
+const append = (
+  tx: TxView,
+  queue: LockQueue,
+  sid: string,
+  nonce: string,
+  fields: RequestFields,
+  isGranted: boolean
+): number => {
+  const index = tx.nextIndex()
+  tx.append(Cells.modesRecordPrefix(sid), index, "", recordValue(queue, nonce))
+  const { holding, mode, owner, since, weight } = fields
+  // The grant of a semaphore is never stored. It follows from the requests ahead (`withGrants`).
+  const granted = isGranted && queue.permits === undefined
+  const value = { sid, mode, weight, granted, owner, since, holding, definition: queue.definition }
+  tx.append(queue.prefix, index, "", Cells.toValue(value))
+  return index
+}
+
+/**
+ * Queues a request for a semaphore. `isEmpty` says that the caller has found or assumed an empty queue, which the
+ * commit checks. The request is then granted at once. Returns `undefined` if the session has ended.
+ */
+export const requestPermits = (
+  tx: TxView,
+  queue: LockQueue,
+  session: SessionRef,
+  nonce: string,
+  fields: RequestFields,
+  isEmpty: boolean
+): Appended | undefined =>
+  isOpen(tx, session) ? { index: append(tx, queue, session.id, nonce, fields, isEmpty), isGranted: isEmpty } : undefined
+
+/**
+ * Returns the earlier requests for a semaphore, or `undefined` if the record is gone. Costs one trip, or more if many
+ * of them fit into the permits together.
+ */
+export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand): TicketsAhead | undefined => {
+  const range = { start: queue, end: queue + stampOf(recordKey), limit: firstLimit(own), reverse: true }
+  tx.prefetch([recordKey], [range])
+  if (tx.get(recordKey) === undefined) return undefined
+  const read = (limit: number): TicketsAhead => {
+    const tickets = tx.range({ ...range, limit }).map(({ key, value }) => [key, storedDemandOf(value)] as const)
+    const ahead = TicketsAhead.of(own, [tickets], limit)
+    return ahead.nextLimit === undefined ? ahead : read(ahead.nextLimit)
+  }
+  return read(range.limit)
+}
+
+/**
+ * Queues a request with a custom mode, and grants it if the queue is empty. Returns `undefined` if the session has
+ * ended.
+ */
+export const request = (
+  tx: TxView,
+  queue: LockQueue,
+  session: Sessions.Session,
+  nonce: string,
+  fields: RequestFields
+): Appended | undefined => {
+  if (!Sessions.exists(tx, session)) return undefined
+  const [first] = tx.range(frontOf(queue))
+  if (first !== undefined) checkDefinition(queue, Cells.fromValue(first.value))
+  const granted = first === undefined && isCompatible(queue, fields, [])
+  return { index: append(tx, queue, session.id, nonce, fields, granted), isGranted: granted }
+}
+
+/** As `request`, but writes nothing unless the request is granted. Otherwise returns `taken`. */
+export const requestIfFree = (
+  tx: TxView,
+  queue: LockQueue,
+  session: Sessions.Session,
+  nonce: string,
+  fields: RequestFields
+): Appended | "taken" | undefined => {
+  const all = readRequests(tx, queue)
+  if (!all.every(({ granted }) => granted) || !isCompatible(queue, fields, all)) return "taken"
+  if (!Sessions.exists(tx, session)) return undefined
+  return { index: append(tx, queue, session.id, nonce, fields, true), isGranted: true }
+}
+
+/**
+ * Grants a request with a custom mode if it is next. With `withFollowers`, also grants the next requests that fit. If
+ * it does not grant the request, it returns:
+ * - `{ behind }`: the request with this key is before it, and still waits. The caller watches that request, so only the
+ *   first waiter reads the holders.
+ * - `"wait"`: it is the first waiter, but is incompatible with the holders.
+ * - `"gone"`: the request no longer exists.
+ */
+export const grant = (
+  tx: TxView,
+  queue: LockQueue,
+  recordKey: Key,
+  withFollowers: boolean
+): "granted" | "gone" | "wait" | { readonly behind: Key } => {
+  const stamp = stampOf(recordKey)
+  const own = readRequest(tx, queue, queue.prefix + stamp)
+  if (own === undefined || tx.get(recordKey) === undefined) return "gone"
+  if (own.granted) return "granted"
+  const [last] = tx.range({ start: queue.prefix, end: queue.prefix + stamp, limit: 1, reverse: true })
+  if (last !== undefined && !checkDefinition(queue, Cells.fromValue(last.value)).granted) return { behind: last.key }
+  const holders = readRequests(tx, queue, stamp)
+  if (!isCompatible(queue, own, holders)) return "wait"
+  if (withFollowers) grantFollowers(tx, queue, [...holders, { ...own, stamp }])
+  tx.set(queue.prefix + stamp, Cells.toValue({ ...own, granted: true }))
+  return "granted"
+}
+
+/**
+ * Adds to a request the compatibility function of its mode. If its process has defined the lock with other modes, we
+ * don't have that function, and the request counts as incompatible.
+ */
+const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
+  const { definition, mode } = request
+  const modes = queue.permits === undefined ? queue.modes : permitModes(Cells.permitsOf(definition))
+  const isKnown = queue.permits !== undefined || definition === queue.definition
+  return { ...request, compatible: (isKnown ? modes[mode] : undefined) ?? (() => false) }
+}
+
+const versionOfAttempt = oncePerAttempt((tx) => tx.version)
+
+/**
+ * Grants the waiting requests behind the last holder, as far as they fit. Otherwise each would need a commit of its
+ * own, one after the other. The lock would then admit one request in five round trips, however many are compatible.
+ *
+ * A read to the end of the queue would conflict with each new request. So the read stops before the requests that were
+ * queued after this attempt began.
+ */
+const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<StoredRequest>): void => {
+  const last = holders.at(-1)!
+  // Decide how many requests to read, by guessing that they are like the last holder. So a full lock reads no more.
+  const limit = countGrantable(holders, new Array(maxFollowers).fill(withRule(queue, last)))
+  const cells = tx.range({
+    start: successor(queue.prefix + last.stamp),
+    end: queue.prefix + stampBytes(versionOfAttempt(tx) + 1, 0),
+    limit
+  })
+  const next = cells.map(({ value }) => Cells.fromValue<Cells.StoredModeRequest>(value))
+  const count = countGrantable(
+    holders,
+    next.map((request) => withRule(queue, request))
+  )
+  for (let i = 0; i < count; i++) tx.set(cells[i]!.key, Cells.toValue({ ...next[i]!, granted: true }))
+}
+
+/** Returns whether a request still waits. Adds it to the read set. */
+export const waits = (tx: TxView, queue: LockQueue, key: Key): boolean => readRequest(tx, queue, key)?.granted === false
+
+/** Returns why a nested request can never be granted, or `undefined` if it can. */
+export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): ReturnType<typeof reasonNeverGranted> =>
+  reasonNeverGranted(
+    readRequests(tx, queue).map((request) => ({ ...withRule(queue, request), id: request.stamp })),
+    stamp
+  )
+
+/**
+ * Deletes the record of a request and its position in the queue, if they exist. Barriers use this, too. For a party
+ * that the barrier has let through, it deletes the record and the party's release cell.
+ */
+export const release = (tx: TxView, recordKey: Key): void => {
+  const record = tx.get(recordKey)
+  if (record === undefined) return
+  const cleanup = cleanupOf(record) as Ticket | Remove
+  tx.delete(recordKey)
+  if (cleanup.kind === "remove") for (const key of cleanup.keys) tx.delete(key)
+  else tx.delete(cleanup.prefix + stampOf(recordKey))
+}
+
+/** Removes a request whose stamp is unknown. `prefix` is that of the session's records. */
+export const releaseByNonce = (tx: TxView, prefix: Key, nonce: string): void => {
+  for (const { key, value } of tx.range({ start: prefix, end: prefixEnd(prefix) })) {
+    if ((cleanupOf(value) as Ticket | Remove).nonce === nonce) release(tx, key)
+  }
+}
+
+/** Returns all requests in order. */
+export const list = (tx: TxView, queue: LockQueue): ReadonlyArray<StoredRequest> => readRequests(tx, queue)

@@ -1,0 +1,62 @@
+/**
+ * Locks on paths: `Lock.write("/reports").withLock(work)` locks `/reports` and everything below it, across all
+ * processes that use the store. `LocalLock.make` makes the same locks within one process.
+ */
+import type { Store } from "../../stm/store/Store.ts"
+import type * as LockModel from "./LockTree.ts"
+import * as StoreLock from "./StoreLock.ts"
+
+export type {
+  AnyLock,
+  Claims,
+  Held,
+  Hold,
+  Lock,
+  LockStatus,
+  Path,
+  PathSchema,
+  RequestOptions,
+  Tree
+} from "./LockTree.ts"
+export { AlreadyHeld, Deadlock, LockError, LockLost, LockTimeout, render } from "./LockTree.ts"
+export { make, names, type Options } from "./StoreLock.ts"
+
+/** The default tree, which `read` and `write` use. */
+const tree: LockModel.Tree<LockModel.Path, Store> = StoreLock.make("default")
+
+/** Makes a shared lock on paths of the default tree. */
+export const read = (
+  ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
+): LockModel.Lock<LockModel.Path, Store> => tree.read(...paths)
+
+/**
+ * Makes an exclusive lock on paths of the default tree.
+ *
+ * @example
+ * ```ts run
+ * import { Deferred, Effect, Option } from "effect"
+ * import { Lock, Store } from "@weft/domain"
+ *
+ * const canRead = (path: string) => Effect.map(Lock.read(path).withLockIfFree(Effect.void), Option.isSome)
+ *
+ * const program = Effect.gen(function* () {
+ *   const hasBegun = yield* Deferred.make<void>()
+ *   const longWork = Effect.andThen(Deferred.succeed(hasBegun, undefined), Effect.never)
+ *   yield* Effect.forkChild(Lock.write("/reports").withLock(longWork)) // in any process
+ *   yield* Deferred.await(hasBegun)
+ *   // The lock covers its path and everything below it.
+ *   console.log(yield* canRead("/reports/2026"), yield* canRead("/invoices")) // => false true
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const write = (
+  ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
+): LockModel.Lock<LockModel.Path, Store> => tree.write(...paths)
+
+/** Makes a lock on several paths of the default tree, shared or exclusive, which are all locked at once. */
+export const request = (
+  claims: LockModel.Claims<LockModel.Path>,
+  options?: LockModel.RequestOptions
+): LockModel.Lock<LockModel.Path, Store> => tree.request(claims, options)

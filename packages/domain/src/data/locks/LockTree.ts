@@ -1,0 +1,285 @@
+/**
+ * The types and errors of locks on paths, in one process or in a store. A lock protects a path and everything below it.
+ * Locks are granted in the order of the requests.
+ *
+ * The cost of a lock depends on the number and depth of its paths, not on how much is below them or how many other
+ * locks are held.
+ */
+import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import type { NoPromise } from "../../backend/input/promises.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { KeyError, type Part } from "../../core/keys/Key.ts"
+import * as KeyCodec from "../../core/keys/KeyCodec.ts"
+import { claimOf, type NodePath } from "../../core/locks/LockRules.ts"
+import { pathSteps } from "../../core/locks/pathSteps.ts"
+import { typeId } from "../../core/typeId.ts"
+
+/** The lock is no longer held: its session ended, or it was released. Work that ran under it is interrupted. */
+export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { message: Schema.String }) {}
+
+/**
+ * The request would have waited for ever. `cycle` lists the owners, each waiting for the next. The request got no lock.
+ */
+export class Deadlock extends Schema.TaggedError<Deadlock>()("Deadlock", {
+  message: Schema.String,
+  cycle: Schema.Array(Schema.String)
+}) {}
+
+/**
+ * The caller already holds a lock that conflicts with the request, so it would wait for itself. The request got no
+ * lock.
+ */
+export class AlreadyHeld extends Schema.TaggedError<AlreadyHeld>()("AlreadyHeld", { message: Schema.String }) {}
+
+/** The lock did not become free in time. The request got no lock. */
+export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout", {
+  message: Schema.String,
+  timeoutMillis: Schema.Number,
+  /**
+   * Whether the request was waiting for other holders when its time ran out. Reports count that as an expected error.
+   * If `false`, the store did not answer in time, which reports count as a fault.
+   */
+  wasWaiting: Schema.Boolean
+}) {}
+
+/** Any failure of a lock. Catch one reason by `Effect.catchReason("LockError", "Deadlock", ...)`. */
+export class LockError extends Schema.TaggedError<LockError>()("LockError", {
+  reason: Schema.Union([LockLost, Deadlock, AlreadyHeld, LockTimeout])
+}) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "LockError")
+  override get message(): string {
+    return `${this.reason._tag}: ${this.reason.message}`
+  }
+}
+
+/** A path of the default tree. `"/a/b"` and `["a", "b"]` are the same path; `"/"` and `[]` are the root. */
+export type Path = string | ReadonlyArray<Part>
+
+/**
+ * A lock of any kind that is held until its scope closes.
+ *
+ * - Errors: `LockError` with the reason `LockLost`, and those of the work.
+ */
+export interface Hold<out R = never> {
+  /**
+   * Fencing token, greater than that of every lock that this one waited for. Pass it to resources outside of Weft and
+   * check it there with a `FenceVerifier`: then a paused process that has lost its lock can't do harm. For
+   * another `Store`, keep the greatest token there, and compare it in the transaction that writes.
+   */
+  readonly token: number
+  /**
+   * Runs work under the lock. Its transactions in the lock's own `Store` check that the lock is still held, and losing
+   * the lock interrupts it. Another `Store` is not checked, and neither is work in the scope that runs without `guard`.
+   * Fails with `LockLost` after the release.
+   *
+   * - Conflicts: a transaction of the lock's `Store` can't commit once the lock is lost.
+   * - Cost: 1 more read in each transaction of the work.
+   */
+  readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError, R | R2>
+}
+
+/**
+ * A lock on paths that is held until its scope closes.
+ *
+ * - Errors: `LockError` with the reason `LockLost` after the lock was lost or released, and `StoreError` as for
+ *   `AnyLock`.
+ */
+export interface Held<in P = Path, out R = never> extends Hold<R> {
+  /**
+   * Extends the lock. Waits for conflicting locks that are already held, but goes ahead of requests that are still
+   * waiting. If two holders upgrade the same path, the second fails with `Deadlock`.
+   *
+   * - Conflicts: holders of locks that exclude the new claims.
+   * - Cost: 2 commits.
+   */
+  readonly upgrade: (claims: Claims<P>) => Effect.Effect<void, LockError | StoreError, R>
+  /**
+   * Reduces the lock to these paths. They must be covered by what is held.
+   *
+   * - Conflicts: none. Requests that waited for the released paths go on.
+   * - Cost: 1 commit.
+   */
+  readonly downgrade: (claims: Claims<P>) => Effect.Effect<void, LockError | StoreError, R>
+}
+
+/** Paths to lock, shared (`read`) or exclusive (`write`). All are locked at once. They may overlap. */
+export interface Claims<out P = Path> {
+  readonly read?: ReadonlyArray<P>
+  readonly write?: ReadonlyArray<P>
+}
+
+export interface RequestOptions {
+  /**
+   * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not
+   * answer adds up to `commitGraceMillis`.
+   */
+  readonly timeout?: Duration.Input | undefined
+  /** Name to show in `status` and in errors. Default: the fiber's number. */
+  readonly owner?: string | undefined
+}
+
+/**
+ * A lock of any kind. It can be used any number of times.
+ *
+ * Costs are those in a store. A lock of `LocalLock` needs no round trip.
+ *
+ * - Errors: `LockError`, with the reasons `LockLost`, `Deadlock`, `AlreadyHeld`, and `LockTimeout` if the request has a
+ *   `timeout`. `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument. `Overloaded` if more than `maxWaiters` requests wait.
+ */
+export interface AnyLock<out R = never> {
+  /**
+   * Waits for the lock, runs the work, then releases the lock even if the work fails or is interrupted. The work may
+   * take further locks; a cycle of waits fails with `Deadlock`. Locks are not re-entrant: a request that conflicts with
+   * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
+   * Returns the result of the work.
+   *
+   * Transactions of the lock's own `Store` can't commit once the lock is lost. For a client's lock, that holds for calls
+   * over its connection. A write through another `Store` or client can still commit, even on the same data. Protect it
+   * with the `token` of `scoped`.
+   *
+   * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
+   * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.
+   *   Waiting costs no polling. Over a network, the caller does not wait for the response to the release.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Lock, Store } from "@weft/domain"
+   *
+   * const reports = DMap.make("reports", { key: Schema.String, value: Schema.String })
+   * const render = Effect.succeed("12 pages") // stands for slow work outside the store
+   *
+   * // One process at a time does this. If it loses the lock meanwhile, the store refuses its write.
+   * const renew = Lock.write("/reports/2026").withLock(Effect.flatMap(render, (text) => reports.set("2026", text)))
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* renew
+   *   console.log(yield* reports.values()) // => [ '12 pages' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly withLock: <A, E, R2>(
+    self: Effect.Effect<A, E, R2> & NoPromise<A>
+  ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
+  /**
+   * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
+   *
+   * If the holder has sent no heartbeat for a lease, it has probably died. The call then waits until that is certain:
+   * for at most one more lease, or the request's `timeout`.
+   *
+   * - Conflicts: returns `None` instead of waiting for a living holder.
+   * - Cost: as `withLock` for a free lock.
+   */
+  readonly withLockIfFree: <A, E, R2>(
+    self: Effect.Effect<A, E, R2> & NoPromise<A>
+  ) => Effect.Effect<Option.Option<A>, E | LockError | StoreError, R | R2>
+  /**
+   * Holds the lock until the scope closes. For `AlreadyHeld` and `Deadlock`, it counts as held by the fiber that took
+   * it, while that fiber runs in this scope.
+   *
+   * - Conflicts: as `withLock`.
+   * - Cost: as `withLock`. Only work under `guard` has the extra read.
+   */
+  readonly scoped: Effect.Effect<Hold<R>, LockError | StoreError, R | Scope.Scope>
+}
+
+/**
+ * A lock on paths.
+ *
+ * - Errors: those of `AnyLock`.
+ */
+export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
+  /**
+   * Holds the lock until the scope closes.
+   *
+   * - Conflicts: as `withLock`.
+   * - Cost: a free lock on a path of depth d costs d ranges and d + 1 writes, and as many deletions to release it.
+   */
+  readonly scoped: Effect.Effect<Held<P, R>, LockError | StoreError, R | Scope.Scope>
+}
+
+/** A request that holds or waits for a lock at one node of the tree. */
+export interface LockStatus {
+  readonly path: ReadonlyArray<Part>
+  /**
+   * `S` is a read lock on this path, and `X` a write lock. `IS` and `IX` mark an ancestor of such a path. `SIX` is both
+   * `S` and `IX`.
+   */
+  readonly mode: "IS" | "IX" | "S" | "SIX" | "X"
+  readonly owner: string
+  readonly state: "holds" | "waits"
+  /** Position in the queue. Smaller is earlier. */
+  readonly stamp: number
+}
+
+/**
+ * A tree of locks, in a store or in one process.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument.
+ */
+export interface Tree<in P = Path, out R = never> {
+  readonly name: string
+  /**
+   * Makes a shared lock on these paths and everything below them. It excludes write locks above, on and below them.
+   */
+  readonly read: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
+  /**
+   * Makes an exclusive lock on these paths and everything below them. It excludes all locks above, on and below them.
+   */
+  readonly write: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
+  /** Makes a lock on several paths, shared or exclusive, which are all locked at once. */
+  readonly request: (claims: Claims<P>, options?: RequestOptions) => Lock<P, R>
+  /**
+   * Returns all holders and waiters, in path order.
+   *
+   * - Conflicts: none with the locks, which it only reads.
+   * - Cost: reads every request of the tree.
+   */
+  readonly status: Effect.Effect<ReadonlyArray<LockStatus>, StoreError, R>
+}
+
+/** Requests that the caller holds. Forked fibers inherit them. Needed to find deadlocks. */
+export const Holding = Context.Reference<ReadonlyArray<object>>("@weft/domain/Lock/Holding", {
+  defaultValue: () => []
+})
+
+/** Schema of a path. It must encode to a string, which is split at `/`, or to a tuple of key parts. */
+export type PathSchema<P> = Schema.Codec<P, string | ReadonlyArray<Part>>
+
+/**
+ * Returns the parts of a path. `"/a/b"`, `"a/./b/"`, `"/a/c/../b"` and `["a", "b"]` are one path. Throws `KeyError` if
+ * a string leaves the root, or if an array has the part `.` or `..`.
+ */
+const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
+  const steps = typeof path === "string" ? pathSteps(path) : path
+  if (!steps.includes(".") && !steps.includes("..")) return steps
+  const why = typeof path === "string" ? `${JSON.stringify(path)} leaves the root` : `"." and ".." can't be names`
+  throw new KeyError("BadPart", why)
+}
+
+/** Returns the node keys from the root down to the path. Throws `KeyError` for an invalid part. */
+export const chain = (path: string | ReadonlyArray<Part>): NodePath => {
+  const steps = parts(path)
+  const nodes = new Array<string>(steps.length + 1)
+  let key = ""
+  nodes[0] = key
+  for (let i = 0; i < steps.length; i++) nodes[i + 1] = key += KeyCodec.encodePart(steps[i]!)
+  return nodes
+}
+
+/** Formats the status of a tree, with a line for each lock that was asked for: `/reports/2026 write: billing holds`. */
+export const render = (status: ReadonlyArray<LockStatus>): string =>
+  status
+    .filter(({ mode }) => claimOf(mode) !== undefined)
+    .map(({ mode, owner, path, state }) => `/${path.map(String).join("/")} ${claimOf(mode)}: ${owner} ${state}`)
+    .join("\n")

@@ -1,0 +1,121 @@
+/**
+ * The base class of a held lock in a store. Runs work under the lock, and interrupts it when the lock is lost. Clients
+ * of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { withoutPromise } from "../../../backend/input/promises.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { asOwnSide } from "../../../stm/interop/ownRaces.ts"
+import type { SessionEnd } from "../../sessions/SessionEnd.ts"
+import { inTimeSlices } from "../../sessions/TimeSlices.ts"
+import { addHolderSession } from "../../../stm/client/cutOff.ts"
+import { lockOutside, refuseInTransaction } from "../../../stm/run/onlyOutside.ts"
+import * as Lock from "../LockTree.ts"
+import type { Restore } from "./heldLocks.ts"
+import { lost, notHeld } from "./lockErrors.ts"
+
+/** `R` is what the release needs. */
+export abstract class Guard<R> {
+  /** Name of the lock in messages, such as `lock tree "desk"`. */
+  readonly label: string
+  abstract readonly session: Pick<SessionEnd, "isLost" | "whenLost">
+  protected released = false
+  private isGone = false
+  /** Callbacks of the work that runs under the lock, called when it is lost. */
+  private lostListeners: Set<() => void> | undefined = undefined
+
+  constructor(label: string) {
+    this.label = label
+  }
+
+  /** Releases the lock. Never fails. */
+  abstract get release(): Effect.Effect<void, never, R>
+
+  /** Releases the lock at the end of `run`. A subclass may return before the store has answered. */
+  protected get releaseAfterWork(): Effect.Effect<void, never, R> {
+    return this.release
+  }
+
+  /** Adds this lock to the locks that each transaction of a fiber checks when it commits. */
+  protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
+
+  /** For a lock on paths, the keys of the paths that it holds. Error messages name them. */
+  protected get heldNodes(): ReadonlyArray<Key> | undefined {
+    return undefined
+  }
+
+  failAsLost(): Effect.Effect<never, Lock.LockError> {
+    return Effect.fail(lost(this.label, this.heldNodes))
+  }
+
+  isReleased(): boolean {
+    return this.released
+  }
+
+  isHeld(): boolean {
+    return !this.released && !this.isLost
+  }
+
+  protected get isLost(): boolean {
+    return this.isGone || this.session.isLost()
+  }
+
+  markLost(): void {
+    this.isGone = true
+    for (const onLost of this.lostListeners ?? []) onLost()
+  }
+
+  /** Calls `onLost` when the lock is lost, or at once if it already is. The returned function unsubscribes. */
+  private whenLost(onLost: () => void): () => void {
+    if (this.isGone) onLost()
+    const listeners = (this.lostListeners ??= new Set())
+    listeners.add(onLost)
+    const unsubscribe = this.session.whenLost(onLost)
+    return () => {
+      listeners.delete(onLost)
+      unsubscribe()
+    }
+  }
+
+  /** Runs the work under the lock, then releases it. The work is interrupted if the lock is lost. */
+  run<A, E, R2>(self: Effect.Effect<A, E, R2>, restore: Restore): Effect.Effect<A, E | Lock.LockError, R2 | R> {
+    return Effect.onExitPrimitive(restore(this.guard(self)), () => this.releaseAfterWork)
+  }
+
+  /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
+  guard<A, E, R2>(self: Effect.Effect<A, E, R2>): Effect.Effect<A, E | Lock.LockError, R2> {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | Lock.LockError, R2> => {
+      // A commit checks only the locks under which its transaction has begun. A guard that begins inside a transaction
+      // would protect nothing, so it is refused, unless this lock already guards the fiber.
+      const isFenced = fiber.getRef(Lock.Holding).includes(this)
+      const refused = isFenced ? undefined : refuseInTransaction(fiber, "The guard of a lock", lockOutside)
+      if (refused !== undefined) return refused
+      if (this.released) return Effect.fail(notHeld(this.label))
+      let isInterrupted = false
+      const inside = Effect.withFiber((child) => {
+        child.addObserver(
+          this.whenLost(() => {
+            isInterrupted = true
+            child.interruptUnsafe()
+          })
+        )
+        // The fiber ends with the work, so its context need not be restored.
+        const fenced = addHolderSession(this.fence(child.context), this.session)
+        child.setContext(Context.add(fenced, Lock.Holding, [...child.getRef(Lock.Holding), this]))
+        return inTimeSlices(withoutPromise("lock", self))
+      })
+      // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
+      // interrupts the child, and waits for it.
+      return Effect.matchCauseEffect(Effect.raceAllFirst([asOwnSide(inside)]), {
+        onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
+          isInterrupted ? this.failAsLost() : Effect.succeed(value),
+        // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an
+        // interruption, which is reported as a lost lock, too.
+        onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
+          isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause)) ? this.failAsLost() : Effect.failCause(cause)
+      })
+    })
+  }
+}

@@ -1,0 +1,203 @@
+/**
+ * A lock on paths that this process holds in a store, or waits for. `StoreLock.ts` queues the request and then makes
+ * this object, which waits for the grant, extends or reduces the lock, and releases it. Numbers in brackets are steps
+ * of the algorithm in docs/internals/LOCKS.md.
+ *
+ * The *record* of a request is its cleanup action in the session. Its *nodes* are its paths and all their ancestors. It
+ * has a ticket at each node, in a *mode* such as shared or exclusive. An upgrade first queues a second request for the
+ * stronger modes, its *reservation*, and then merges that into the lock.
+ */
+import * as Effect from "effect/Effect"
+import { asPatient } from "../../../backend/Outages.ts"
+import type * as StoreError from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import * as Cells from "../../../core/locks/LockCells.ts"
+import * as Rules from "../../../core/locks/LockRules.ts"
+import type { NodeMode } from "../../../core/locks/LockRules.ts"
+import { cleanupValue, type Unlock } from "../../../core/sessions/SessionCells.ts"
+import { typeId } from "../../../core/typeId.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import { releaseInBackground, outsideLocks } from "../../../stm/run/eventually.ts"
+import type * as Sessions from "../../sessions/Sessions.ts"
+import type { Engine } from "../../../stm/engine/Engine.ts"
+import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
+import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { assume } from "../../../stm/reads/guesses.ts"
+import * as Operation from "../../../stm/run/Operation.ts"
+import { versioned } from "../../../stm/run/withVersion.ts"
+import type * as Lock from "../LockTree.ts"
+import { heldLocksOf } from "./heldLocks.ts"
+import { HeldRecord } from "./HeldRecord.ts"
+import { cycleThrough } from "./lockCycles.ts"
+import { alreadyHeld, deadlock, namedNodes, notCovered } from "./lockErrors.ts"
+import * as lockOps from "./lockOps.ts"
+import { enqueue, type Requester } from "./requestUnderSession.ts"
+
+/** The tree and store that a request belongs to. */
+export interface LockTarget<Id> {
+  readonly tree: string
+  readonly prefix: Key
+  readonly store: StoreKey<Id>
+  readonly engine: Engine
+}
+
+export class HeldLock<Id> extends HeldRecord<Id> {
+  static readonly is = typeId(this, "HeldLock")
+  readonly target: LockTarget<Id>
+  nodes: ReadonlyArray<NodeMode>
+  /** The record as the request has written it. */
+  private readonly requested: Unlock
+  /** The name of the latest upgrade, which is unique in the session. */
+  private latestUpgrade = ""
+
+  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock) {
+    const label = `lock tree "${target.tree}"`
+    super(
+      { label, store: target.store, engine: target.engine, session, stamp, owner: cleanup.owner },
+      Cells.recordPrefix(session.id)
+    )
+    this.target = target
+    this.requested = cleanup
+    this.nodes = cleanup.nodes
+  }
+
+  protected override get heldNodes(): ReadonlyArray<Key> {
+    return namedNodes(this.nodes)
+  }
+
+  /** [7 to 9] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
+  awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    return this.waitInLine(this.target.prefix, maxWaiters, (tx) => this.readAhead(tx))
+  }
+
+  /** [7, 8] Looks once whether the request is granted. */
+  get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
+    return this.look((tx) => this.readAhead(tx))
+  }
+
+  private readAhead(tx: TxView) {
+    return lockOps.ticketsAhead(tx, this.recordKey, this.target.prefix, this.nodes)
+  }
+
+  /** [18, 19] Fails if this wait would never end. */
+  failOnDeadlock(recordKey: Key = this.recordKey): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    const { store, tree } = this.target
+    const check = Operation.make(store, `lock.${tree}.cycle`, (tx) => cycleThrough(tx, recordKey, this.session.id))
+    return Effect.flatMap(check, (cycle) => {
+      if (cycle === undefined) return Effect.void
+      const owners = cycle.map(({ cleanup }) => cleanup.owner)
+      return Effect.fail(deadlock(this.label, owners))
+    })
+  }
+
+  /** Releases the lock. [12] */
+  protected deleteRecord(tx: TxView): void {
+    const { recordKey, requested, stamp } = this
+    // Only an upgrade or a downgrade rewrites the record. Without these, it is as the request has written it, at the
+    // version in its stamp. So it is assumed instead of read.
+    if (this.nodes === requested.nodes && !this.isLost)
+      assume(tx, recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
+    lockOps.release(tx, recordKey)
+  }
+
+  /** Gives up a part of the lock. [13] */
+  downgrade(nodes: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    const { store, tree } = this.target
+    const uncovered = Rules.uncovered(this.nodes, nodes).at(-1)
+    if (uncovered !== undefined) return Effect.fail(notCovered(this.label, uncovered.node))
+    const before = this.nodes
+    // The smaller lock is recorded before the commit. If the response is lost, the downgrade may have taken effect, and
+    // a later upgrade must not assume that more is held.
+    this.nodes = nodes
+    const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.recordKey, nodes))
+    const reduced = Effect.tapError(outsideLocks(run), ({ reason }) =>
+      Effect.sync(() => {
+        // Nothing was written, so the caller still relies on the whole lock.
+        if (reason._tag !== "CommitUnknown") this.nodes = before
+      })
+    )
+    return Effect.flatMap(reduced, (isThere) => (isThere ? Effect.void : this.failAsLost()))
+  }
+
+  /** Extends the lock. [14 to 17] */
+  upgrade(target: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    return Effect.withFiber((fiber) => {
+      const changed = Rules.strengthened(this.nodes, target)
+      if (changed.length === 0) return this.isHeld() ? Effect.void : this.failAsLost()
+      const others = treeLocksOf(this.engine, heldLocksOf(fiber)).filter((held) => held !== this)
+      const conflict = ownConflict(others, this.target.prefix, changed)
+      if (conflict !== undefined) return Effect.fail(conflict)
+      const before = this.nodes
+      const nonce = (this.latestUpgrade = `${this.session.nextSlot()}`)
+      const holding = [this.stamp, ...others.map(({ stamp }) => stamp)]
+      const cleanup: Unlock = {
+        kind: "unlock",
+        tree: this.target.prefix,
+        nodes: changed,
+        holding,
+        owner: this.owner,
+        nonce,
+        upgrades: this.stamp
+      }
+      const { store, tree } = this.target
+      const client = fiber.getRef(ClientRequests.Current)
+      const requester: Requester = { engine: this.engine, session: this.session, nonce, stamp: undefined, client }
+      const steps = Effect.flatMap(
+        enqueue(store, `lock.${tree}.upgrade`, requester, (tx) =>
+          lockOps.request(tx, this.session, cleanup, undefined)
+        ),
+        (queued): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
+          if (queued === undefined) return this.failAsLost()
+          const reservationKey = Cells.recordPrefix(this.session.id) + queued.stamp
+          return Effect.andThen(this.failOnDeadlock(reservationKey), this.applyUpgrade(reservationKey, changed))
+        }
+      )
+      const cancel = Operation.make(store, `lock.${tree}.cancelUpgrade`, (tx) => {
+        lockOps.releaseByNonce(tx, this.session.id, nonce)
+        // The failed upgrade may have taken effect, so it is taken back by a downgrade. But this cleanup may run late,
+        // after another upgrade has begun that relies on the stronger tickets. Then they must stay.
+        if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.recordKey, this.nodes)
+      })
+      return outsideLocks(
+        Effect.onExit(asPatient(steps), (exit) => {
+          // A server takes nothing back for a client. The client does that itself.
+          if (exit._tag === "Success" || client !== undefined) return Effect.void
+          this.nodes = before
+          return releaseInBackground(store, cancel, exit)
+        })
+      )
+    })
+  }
+
+  private applyUpgrade(
+    reservationKey: Key,
+    changed: ReadonlyArray<NodeMode>
+  ): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    const { store, tree } = this.target
+    const run = versioned(store, `lock.${tree}.convert`, (tx) => {
+      const result = lockOps.applyUpgrade(tx, this.recordKey, reservationKey, this.nodes, changed)
+      if (result === "wait") throw retry
+      return result
+    })
+    return Effect.flatMap(run, ({ value, version }) => {
+      if (value === "gone" || !this.recordGrant(version)) return this.failAsLost()
+      const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
+      this.nodes = [...this.nodes.filter(({ node }) => !stronger.has(node)), ...changed]
+      return Effect.void
+    })
+  }
+}
+
+/** Returns the tree locks that a caller holds in one store. */
+export const treeLocksOf = (engine: Engine, holding: ReadonlyArray<object>): ReadonlyArray<HeldLock<unknown>> =>
+  holding.filter((held): held is HeldLock<unknown> => HeldLock.is(held) && held.engine === engine && held.isHeld())
+
+/** Returns the error for a request that conflicts with a lock of its caller, which would wait for itself. */
+export const ownConflict = (
+  holding: ReadonlyArray<HeldLock<unknown>>,
+  tree: Key,
+  nodes: ReadonlyArray<NodeMode>
+): Lock.LockError | undefined => {
+  const own = holding.find(({ nodes: held, target }) => target.prefix === tree && Rules.conflict(held, nodes))
+  return own === undefined ? undefined : alreadyHeld(own.label, own.nodes)
+}

@@ -1,0 +1,334 @@
+/**
+ * Requests, grants and releases locks on paths in a store. Each function is synchronous and is one step of a
+ * transaction. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
+ *
+ * A request consists of a *record*, which is its cleanup action in the session, and of one ticket at each *node*. The
+ * nodes are its paths and all their ancestors. Record and tickets have the same stamp, from the commit that wrote them.
+ * An upgrade waits as a second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
+ */
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import * as KeyDecode from "../../../core/keys/KeyDecode.ts"
+import * as Cells from "../../../core/locks/LockCells.ts"
+import * as Rules from "../../../core/locks/LockRules.ts"
+import type { Mode, NodeMode } from "../../../core/locks/LockRules.ts"
+import { conflicting, exclusive, firstLimit, TicketsAhead } from "../../../core/locks/TicketsAhead.ts"
+import {
+  prefixes,
+  sidOf,
+  type Unlock,
+  cleanupOf,
+  cleanupValue,
+  isOpen,
+  ownPrefix,
+  type SessionRef
+} from "../../../core/sessions/SessionCells.ts"
+import { Value } from "../../../core/values/Value.ts"
+import { decodeString } from "../../../core/values/ValueCodec.ts"
+import { restrictedTo } from "../../../stm/kernel/refusals.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+
+/** A request as read from the store. */
+export interface StoredRequest {
+  readonly sid: string
+  readonly stamp: Key
+  readonly recordKey: Key
+  readonly cleanup: Unlock
+}
+
+/** Makes the value of a ticket, which is the id of its session (`sid`). Such an id is ASCII (`SessionNames`). */
+const sidValue = (sid: string): Value => new Value(undefined, sidCodec, sid, 0)
+const sidCodec = {}
+const sidOfTicket = (value: Value): string =>
+  value.codec === sidCodec ? (value.decoded as string) : decodeString(value.bytes)
+
+/**
+ * [6] Writes a record and its tickets with one stamp. Returns the index of the stamp, or `undefined` if the session has
+ * ended.
+ */
+export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number | undefined => {
+  if (!isOpen(tx, session)) return undefined
+  const index = tx.nextIndex()
+  const value = sidValue(session.id)
+  tx.append(Cells.recordPrefix(session.id), index, "", cleanupValue(cleanup))
+  for (const node of cleanup.nodes) tx.append(Cells.placeOf(cleanup.tree, node).prefix, index, "", value)
+  return index
+}
+
+/**
+ * Makes a request. Also returns whether it is granted by this commit, if `conflictRanges` are given. Returns
+ * `undefined` if the session has ended.
+ */
+export const request = (
+  tx: TxView,
+  session: SessionRef,
+  cleanup: Unlock,
+  conflictRanges: ReadonlyArray<Range> | undefined
+): { readonly index: number; readonly isGranted: boolean } | undefined => {
+  const isGranted = conflictRanges !== undefined && isFree(tx, conflictRanges, session.existsKey)
+  const index = append(tx, session, cleanup)
+  return index === undefined ? undefined : { index, isGranted }
+}
+
+/**
+ * [10] Returns the ranges of all tickets that conflict with nodes, including those that wait. The limit is 1, since any
+ * ticket is enough.
+ */
+export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Range> => {
+  const ranges: Array<Range> = []
+  for (const node of nodes) for (const range of Cells.placeOf(tree, node).conflictRanges) ranges.push(range)
+  return ranges
+}
+
+/** Returns whether the ranges are empty. Fetches `key` in the same trip. */
+export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): boolean => {
+  if (ranges.length > 0) tx.prefetch([key], ranges)
+  return ranges.every((range) => tx.range(range).length === 0)
+}
+
+/** Returns the sessions of the tickets in some ranges. */
+export const sessionsIn = (tx: TxView, ranges: ReadonlyArray<Range>): ReadonlyArray<string> =>
+  ranges.flatMap((range) => tx.peek(range)).map(({ value }) => sidOfTicket(value))
+
+/**
+ * Lets `LockRules` read tickets from the store. Each range ends at the request's own stamp, so later requests cause no
+ * conflict.
+ */
+const ticketsIn = (tx: TxView, prefixOf: (node: Key, mode: Mode) => Key): Rules.Tickets<Key, Key> => ({
+  nearest: (node, mode, before) => {
+    const start = prefixOf(node, mode)
+    const [item] = tx.range({ start, end: start + before, limit: 1, reverse: true })
+    return item === undefined ? undefined : item.key.slice(start.length)
+  }
+})
+
+/** Returns the stamp of the latest earlier conflicting ticket, or `undefined` if the request is granted. */
+export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMode>, stamp: Key): Key | undefined => {
+  const prefixOf = Cells.ticketPrefixes(tree)
+  const ranges: Array<Range> = []
+  for (const { mode, node } of nodes) {
+    for (const other of Rules.conflictingModes[mode]!) {
+      const start = prefixOf(node, other)
+      ranges.push({ start, end: start + stamp, limit: 1, reverse: true })
+    }
+  }
+  tx.prefetch([], ranges)
+  return Rules.latestBlocker(ticketsIn(tx, prefixOf), nodes, stamp)
+}
+
+/**
+ * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its record is gone. Costs one trip.
+ */
+export const ticketsAhead = (
+  tx: TxView,
+  recordKey: Key,
+  tree: Key,
+  nodes: ReadonlyArray<NodeMode>
+): TicketsAhead | undefined => {
+  const limit = firstLimit(exclusive)
+  const before = conflictingTicketRanges(tree, nodes, Cells.stampOf(recordKey))
+  const ranges = before.map(({ end, start }) => ({ start, end, limit, reverse: true }))
+  tx.prefetch([recordKey], ranges)
+  if (tx.get(recordKey) === undefined) return undefined
+  return TicketsAhead.of(
+    exclusive,
+    ranges.map((range) => tx.range(range).map(({ key }) => [key, conflicting])),
+    limit
+  )
+}
+
+/** [12] Deletes a record and its tickets. Returns false if they were gone. */
+export const release = (tx: TxView, recordKey: Key): boolean => {
+  const value = tx.get(recordKey)
+  if (value === undefined) return false
+  const cleanup = cleanupOf(value) as Unlock
+  tx.delete(recordKey)
+  for (const key of Cells.ticketKeys(cleanup.tree, cleanup.nodes, Cells.stampOf(recordKey))) tx.delete(key)
+  return true
+}
+
+/**
+ * Removes a request whose stamp is unknown, because the response to its commit was lost or interrupted. It is found by
+ * its *nonce*, a unique name that the requester has put into the record.
+ */
+export const releaseByNonce = (tx: TxView, sid: string, nonce: string): void => {
+  const start = Cells.recordPrefix(sid)
+  for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {
+    if ((cleanupOf(value) as Unlock).nonce === nonce) release(tx, key)
+  }
+}
+
+/** [13] Reduces a request to `nodes`, with its old stamp. Returns false if the request is gone. */
+export const downgrade = (tx: TxView, recordKey: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
+  const value = tx.get(recordKey)
+  if (value === undefined) return false
+  replaceTickets(tx, recordKey, cleanupOf(value) as Unlock, nodes)
+  return true
+}
+
+const replaceTickets = (tx: TxView, recordKey: Key, cleanup: Unlock, nodes: ReadonlyArray<NodeMode>): void => {
+  const stamp = Cells.stampOf(recordKey)
+  const wanted = new Set(Cells.ticketKeys(cleanup.tree, nodes, stamp))
+  const held = new Set(Cells.ticketKeys(cleanup.tree, cleanup.nodes, stamp))
+  // Every transaction under the lock reads its record. Writing the record without need would make all of them conflict.
+  if (wanted.size === held.size && Array.from(wanted).every((key) => held.has(key))) return
+  const value = sidValue(sidOf(recordKey, prefixes.cleanup))
+  for (const key of held) if (!wanted.has(key)) tx.delete(key)
+  for (const key of wanted) if (!held.has(key)) tx.set(key, value)
+  tx.set(recordKey, cleanupValue({ ...cleanup, nodes }))
+}
+
+/** Returns the request of a ticket, or `undefined` if its record is already deleted. */
+export const requestOf = (tx: TxView, tree: Key, ticketKey: Key, value: Value): StoredRequest | undefined => {
+  const { stamp } = Cells.ticketOf(ticketKey, tree)
+  const sid = sidOfTicket(value)
+  const recordKey = Cells.recordPrefix(sid) + stamp
+  const record = tx.get(recordKey)
+  return record === undefined ? undefined : { sid, stamp, recordKey, cleanup: cleanupOf(record) as Unlock }
+}
+
+/** Returns the ranges of tickets that conflict with nodes: all of them, or those before a stamp. */
+export const conflictingTicketRanges = (
+  tree: Key,
+  nodes: ReadonlyArray<NodeMode>,
+  before?: Key
+): ReadonlyArray<Range> =>
+  nodes.flatMap(({ mode, node }) =>
+    Rules.conflictingModes[mode]!.map((other) => {
+      const start = Cells.ticketPrefix(tree, node, other)
+      return { start, end: before === undefined ? prefixEnd(start) : start + before }
+    })
+  )
+
+/**
+ * Whether this process may read the record of a ticket. Behind a server, a user's process can't read the records of
+ * other users.
+ */
+const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
+
+/**
+ * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one
+ * per range for the records.
+ */
+export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>): Generator<StoredRequest | undefined> {
+  tx.prefetch([], ranges)
+  for (const range of ranges) {
+    const tickets = tx.range(range).filter(({ value }) => isReadable(tx, value))
+    tx.prefetch(
+      tickets.map(({ key, value }) => recordKeyOf(tree, key, value)),
+      []
+    )
+    for (const { key, value } of tickets) yield requestOf(tx, tree, key, value)
+  }
+}
+
+const recordKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
+  Cells.recordPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
+
+/**
+ * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
+ * all that blocks the upgrade, so a `retry` wakes when that changes. Returns "gone" if the request no longer exists.
+ *
+ * `before` is what the holder relies on so far. The store may have stronger tickets than that, from an earlier upgrade
+ * that was given up and not yet taken back. These are removed.
+ */
+export const applyUpgrade = (
+  tx: TxView,
+  recordKey: Key,
+  reservationKey: Key,
+  before: ReadonlyArray<NodeMode>,
+  changed: ReadonlyArray<NodeMode>
+): "done" | "wait" | "gone" => {
+  const base = tx.get(recordKey)
+  if (base === undefined || tx.get(reservationKey) === undefined) return "gone"
+  const cleanup = cleanupOf(base) as Unlock
+  const own = new Set([recordKey, reservationKey])
+  for (const request of requestsIn(tx, cleanup.tree, conflictingTicketRanges(cleanup.tree, changed))) {
+    if (request !== undefined && own.has(request.recordKey)) continue
+    if (request === undefined || blocksUpgrade(tx, Cells.stampOf(recordKey), changed, request)) return "wait"
+  }
+  if (mayBeHeldByOthers(tx, cleanup.tree, Cells.stampOf(recordKey), before, changed)) return "wait"
+  release(tx, reservationKey)
+  const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
+  const kept = before.filter(({ node }) => !stronger.has(node))
+  replaceTickets(tx, recordKey, cleanup, [...kept, ...changed])
+  return "done"
+}
+
+/**
+ * Whether a request of another user may block an upgrade. This process can't read the record of such a request, only
+ * its tickets, and so can't compute whether it is granted. So it counts as blocking, unless its tickets prove that it
+ * waits behind the lock that is being upgraded. They do if they are later than that lock's stamp `base`, and conflict
+ * with the nodes `held` that the lock has already.
+ */
+const mayBeHeldByOthers = (
+  tx: TxView,
+  tree: Key,
+  base: Key,
+  held: ReadonlyArray<NodeMode>,
+  changed: ReadonlyArray<NodeMode>
+): boolean => {
+  if (restrictedTo(tx) === undefined) return false
+  const stampsAgainst = (nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> => {
+    const ranges = conflictingTicketRanges(tree, nodes)
+    tx.prefetch([], ranges)
+    const tickets = ranges.flatMap((range) => tx.range(range))
+    return tickets.filter(({ value }) => !isReadable(tx, value)).map(({ key }) => Cells.stampOf(key))
+  }
+  const waiting = new Set(stampsAgainst(held))
+  return stampsAgainst(changed).some((stamp) => stamp < base || !waiting.has(stamp))
+}
+
+/**
+ * Whether another request blocks the upgrade of the lock with the stamp `base`. An earlier conflicting request always
+ * does, and a later one only if it is granted.
+ */
+const blocksUpgrade = (
+  tx: TxView,
+  base: Key,
+  changed: ReadonlyArray<NodeMode>,
+  { stamp, cleanup }: StoredRequest
+): boolean => {
+  const modes = new Map(cleanup.nodes.map(({ mode, node }) => [node, mode]))
+  const otherRequest = { stamp, granted: true, modeOf: (node: Key): Mode | undefined => modes.get(node) }
+  if (!Rules.blocksUpgrade(base, changed, otherRequest)) return false
+  // A later request that is the reservation of another upgrade holds nothing, and is skipped. The request that it
+  // extends is checked separately.
+  if (stamp > base && cleanup.upgrades !== undefined) return false
+  return stamp < base || latestBlocker(tx, cleanup.tree, cleanup.nodes, stamp) === undefined
+}
+
+/** Returns all tickets of a tree, for `status`. */
+export const list = (tx: TxView, tree: Key) => {
+  // Caches the state of each request by its stamp. A request may have thousands of tickets, and computing its state
+  // reads all of them.
+  const known = new Map<Key, { owner: string; session: string; since: number | undefined; state: "holds" | "waits" }>()
+  return tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
+    const { mode, node, stamp } = Cells.ticketOf(key, tree)
+    if (!known.has(stamp)) {
+      const request = requestOf(tx, tree, key, value)
+      const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
+      known.set(stamp, {
+        owner: request?.cleanup.owner ?? "a session that has ended",
+        session: sidOfTicket(value),
+        since: request?.cleanup.since,
+        state: holds ? "holds" : "waits"
+      })
+    }
+    const version = Cells.versionOf(stamp)
+    return { path: KeyDecode.decode(node), mode: Rules.modeNames[mode], ...known.get(stamp)!, stamp: version }
+  })
+}
+
+/** The names of all trees with requests. */
+export const names = (tx: TxView): ReadonlyArray<string> => {
+  const found: Array<string> = []
+  let start = Cells.root
+  for (;;) {
+    const [first] = tx.range({ start, end: prefixEnd(Cells.root), limit: 1 })
+    if (first === undefined) return found
+    const name = String(KeyDecode.decodePart(first.key, Cells.root.length).part)
+    found.push(name)
+    start = prefixEnd(Cells.treePrefix(name))
+  }
+}

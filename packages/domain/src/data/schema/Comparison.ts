@@ -1,0 +1,619 @@
+/**
+ * Compares the Schema of an application with those that a collection was written under. Decides for each of them how
+ * the application reads its values, or why it can't. `SchemaRegistry.ts` asks it when a collection opens, and at the
+ * first write. It only computes.
+ *
+ * The words of this file:
+ *
+ * - A stored schema is *retired* once `migrate` has left no value of it. It is *in use* if it is neither retired nor
+ *   dropped.
+ * - One shape *fits* another if all its values read the same under the other. The other is then the same or *wider*.
+ * - Each migration draws a *line* between the shapes before it and those after it (`ShapeOrder.ts`). The store
+ *   *records* migrations, so that it still knows their lines after they have left the code.
+ * - A *migration back* converts the values of a later release (`Migration.ts`).
+ *
+ * For each stored schema, the first rule that applies wins:
+ *
+ * 1. The values of the application's own Schema are read as they are.
+ * 2. A migration that matches runs, even if the values would also fit without it. But no migration forwards may lead to
+ *    an earlier Schema.
+ * 3. If another process has recorded a migration between the two schemas, the values are not read without it.
+ * 4. Values of a compatible schema are read as they are.
+ * 5. Values of a newer schema are read without their new optional fields. A schema is newer if it can read everything
+ *    that this process writes, or if it was registered after this application's own.
+ * 6. Anything else is a mismatch.
+ */
+import { schemaMismatch, undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
+import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
+import { type Shape, versionOf } from "../../core/values/Shape.ts"
+import { describe, differences } from "../../core/values/ShapeDifference.ts"
+import type { PreparedMigration } from "./Migration.ts"
+import { newerReader, type ValueReader } from "./newerValues.ts"
+import type { Description, FencedSchema, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
+
+/** How an application reads the values of a schema that its own codec can't read as they are. */
+export type Reading =
+  /** `migrations`: all that match, the best first. `isNewer` says that the best one leads back from a newer release. */
+  | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration>; readonly isNewer: boolean }
+  /**
+   * `newer`: a newer release has written the values, and they may have fields that this application does not know.
+   * `adopted`: the collection was made from a stored schema, and has its own readers (`Registration.adopt`).
+   */
+  | { readonly how: "newer" | "adopted"; readonly read: ValueReader }
+  /**
+   * Reading any value of this schema fails. `isNewer` says that the values belong to a newer release, which can read
+   * them. Otherwise they are old values that lack a migration. `shape` is that of a newer release's values.
+   */
+  | {
+      readonly how: "refuse"
+      readonly isNewer: boolean
+      readonly error: (key: Key) => StoreError
+      readonly shape?: Shape
+    }
+
+/** The result for one stored schema. */
+export interface Verdict {
+  readonly number: number
+  /** How to read the values of this schema. `undefined`: with the application's codec, as they are. */
+  readonly reading: Reading | undefined
+  /** Why the application must not use the collection. */
+  readonly mismatch?: StoreError | undefined
+  /** Whether the mismatch counts only if the collection still has a value of this schema. */
+  readonly dependsOnValues?: boolean | undefined
+  /** Whether `migrate` may retire the schema without converting its values. */
+  readonly isRetirable?: boolean | undefined
+  /** Why single values may fail. */
+  readonly warning?: string | undefined
+  /**
+   * Set instead of `mismatch` if the values of a part (see `Declared.part`) lack a migration. For example, an old
+   * result of one job must not stop the whole job queue. So only the reads of these values fail, and `Migrations.check`
+   * reports this error while there are any.
+   */
+  readonly lacksMigration?: StoreError | undefined
+}
+
+/** A stored schema that `migrate` retires if no value needs it (`migrate/retire.ts`). */
+export interface Retirable {
+  readonly record: SchemaRecord
+  /** Whether the application can't use the collection until then. */
+  readonly isBlocking: boolean
+  /**
+   * How to read the values of this schema. If it is set, each value that the application sees completely may simply get
+   * the application's schema number.
+   */
+  readonly reading: Reading | undefined
+}
+
+export interface UnusedMigration {
+  readonly report: string
+  /**
+   * Whether values of an older schema are read without any migration. This migration was then probably meant for them,
+   * and has the wrong `from`.
+   */
+  readonly isSuspect: boolean
+}
+
+/** A collection as an application declares it. */
+export interface Declared {
+  readonly name: string
+  /**
+   * Set if this is a *part* of the collection: a further Schema in it, such as that of the results of a job queue
+   * (`ValuePlaces`). It is the name of the option that has this Schema.
+   */
+  readonly part?: string | undefined
+  readonly description: Description
+  /** The description as JSON. */
+  readonly text: string
+  readonly migrations: ReadonlyArray<PreparedMigration>
+}
+
+/** Lists why values of the shape `old` can't be read under the shape `next`. Empty if they can. */
+export const incompatibilities = (old: Shape | undefined, next: Shape | undefined, path: string) => {
+  if (old === undefined || next === undefined) return old === next ? [] : [`${path}: only one of the two has one`]
+  return differences(old, next, path)
+}
+
+const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  - ${line}\n`).join("")
+
+export const mismatchOf = (collection: string, message: string): StoreError => schemaMismatch(message, { collection })
+
+const howToDrop = (name: string): string =>
+  `To delete it with its data, call Migrations.drop or run \`weft drop ${/^[\w.:/-]+$/.test(name) ? name : "NAME"} --yes\``
+
+/** The advice in an error message for a developer who needs none of the stored values. */
+export const withoutValues = (name: string): string =>
+  `If it is empty, Migrations.migrate gives it this Schema. ${howToDrop(name)}`
+
+/** Names a collection, or a part of it, at the start of a message. */
+export const labelOf = ({ name, part }: Pick<Declared, "name" | "part">): string =>
+  `${part === undefined ? "Collection" : `The \`${part}\` of`} ${JSON.stringify(name)}`
+
+const hasMigrationElsewhere =
+  "value: another process has a migration for these values. If its release was rolled back, run Migrations.migrate with the running one. If that is not enough, give your new fields other names than that release did"
+
+const descriptions = new WeakMap<SchemaRecord, Description>()
+
+/**
+ * Parses the description of a stored schema. Returns the same object each time, because `ShapeOrder.fits` caches its
+ * results by the identity of shapes.
+ */
+const descriptionOf = (record: SchemaRecord): Description => {
+  if (!descriptions.has(record)) descriptions.set(record, JSON.parse(record.text) as Description)
+  return descriptions.get(record)!
+}
+
+export class Comparison {
+  /** The stored record of the application's own schema, if there is one. That schema may be retired or dropped. */
+  readonly own: SchemaRecord | undefined
+  readonly stored: StoredSchemas
+  private readonly declared: Declared
+  private readonly label: string
+  /** The stored schemas, without those that were dropped with an earlier collection of this name. */
+  private readonly records: ReadonlyArray<SchemaRecord>
+  /**
+   * The number of the application's own schema. `Infinity` if it is not among `records`, so that it counts as the
+   * newest.
+   */
+  private readonly ownNumber: number
+  private knownLines: ReadonlyArray<ShapeOrder.Line> | undefined
+  private recordedLines: ReadonlyArray<ShapeOrder.Line> | undefined
+
+  constructor(declared: Declared, stored: StoredSchemas) {
+    this.declared = declared
+    this.label = labelOf(declared)
+    this.stored = stored
+    this.own = stored.records.find(({ text }) => text === declared.text)
+    this.records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
+    this.ownNumber = this.records.find((record) => record === this.own)?.number ?? Number.POSITIVE_INFINITY
+  }
+
+  /** The migrations that the store has recorded. */
+  private get recordedSteps(): ReadonlyArray<ShapeOrder.Step> {
+    const { migrations, readThrough } = this.stored.history
+    return [
+      ...migrations.map(({ from, to }) => ({ from, to: this.numbered(to) })),
+      // A release that has used a migration only for reading has not registered its Schema, so that has no number. It
+      // counts as later than all schemas that were registered at that time, even if it equals one of them. `after` is
+      // the highest of their numbers, and adding 0.5 sorts it before the next schema.
+      ...readThrough.map(({ after, from, to }) => ({
+        from,
+        to: { shape: to, number: Math.max(this.withNumber(to, 0).number, after + 0.5) }
+      }))
+    ]
+  }
+
+  /** The schemas of values that are neither dropped nor retired. */
+  private get inUse(): ReadonlyArray<ShapeOrder.Numbered> {
+    return this.records
+      .filter((each) => !this.stored.history.retired.includes(each.number) && descriptionOf(each).value !== undefined)
+      .map(({ number }) => this.numbered(number))
+  }
+
+  private numbered(number: number): ShapeOrder.Numbered {
+    return { shape: descriptionOf(this.stored.records.find((each) => each.number === number)!).value!, number }
+  }
+
+  /** Returns a shape with the number of its schema, or with `otherwise` if the store has none. */
+  private withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): ShapeOrder.Numbered {
+    const record = this.records.find((each) => {
+      const { value } = descriptionOf(each)
+      return value !== undefined && ShapeOrder.isSame(value, shape)
+    })
+    return { shape, number: record?.number ?? otherwise }
+  }
+
+  private get linesOfStore(): ReadonlyArray<ShapeOrder.Line> {
+    return (this.recordedLines ??= ShapeOrder.linesOf(this.recordedSteps))
+  }
+
+  /** Whether the store knows of a migration from this shape to the application's Schema. */
+  private isRecorded({ shape }: PreparedMigration): boolean {
+    const own = this.declared.description.value!
+    return this.recordedSteps.some(({ from, to }) => ShapeOrder.isSame(from, shape) && ShapeOrder.isSame(to.shape, own))
+  }
+
+  /**
+   * Returns the migrations that the store must record before the application reads, as their `from` shapes. These are
+   * the ones that the store does not know yet, provided that one of them converts stored values.
+   *
+   * `isInvisible` says that those stored values also fit the application's Schema. Without the record, a later release
+   * would then have no way to notice that they need a migration.
+   *
+   * Nothing is returned if the application's Schema equals one that is in use. The record would then also apply to the
+   * values and the processes of that schema. A release that only reads must not stop these, so its migrations are
+   * recorded only by its first write.
+   */
+  unrecorded(verdicts: ReadonlyArray<Verdict>): {
+    readonly shapes: ReadonlyArray<Shape>
+    readonly isInvisible: boolean
+  } {
+    const { dropped, retired } = this.stored.history
+    const unknown = this.forward.filter((each) => !this.isRecorded(each))
+    const converted = verdicts
+      .filter(({ reading }) => reading?.how === "migrate" && unknown.includes(reading.migrations[0]!))
+      .filter(({ number }) => !dropped.includes(number) && !retired.includes(number))
+    const own = this.declared.description.value!
+    if (converted.length === 0 || this.inUse.some(({ shape }) => ShapeOrder.isSame(shape, own)))
+      return { shapes: [], isInvisible: false }
+    return {
+      shapes: unknown.map(({ shape }) => shape),
+      isInvisible: converted.some(({ number }) => ShapeOrder.fits(this.numbered(number).shape, own))
+    }
+  }
+
+  /**
+   * If `migrate` has forbidden writes under the application's Schema, returns the store's record of that. A Schema that
+   * has never been written under has no number by which a record could name it. It counts as forbidden if it lies
+   * before a migration that `migrate` has finished.
+   */
+  get fence(): FencedSchema | undefined {
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    return this.stored.history.fenced.find(({ isLifted, number, to }) =>
+      this.isRegistered
+        ? number === own.number
+        : isLifted !== true && own.shape !== undefined && ShapeOrder.isBefore(own, this.numbered(to), this.linesOfStore)
+    )
+  }
+
+  /**
+   * The application's migrations from earlier Schemas. Migrations back from later Schemas are left out: they say
+   * nothing about which shapes came before the application's own.
+   */
+  private get forward(): ReadonlyArray<PreparedMigration> {
+    return this.declared.migrations.filter(({ isBack }) => isBack !== true)
+  }
+
+  /**
+   * The lines between old and new shapes (`ShapeOrder.ts`), from the application's migrations and from those that the
+   * store has recorded.
+   */
+  private get lines(): ReadonlyArray<ShapeOrder.Line> {
+    const to = { shape: this.declared.description.value!, number: this.ownNumber }
+    const ownSteps = this.forward.map(({ shape }) => ({ from: shape, to }))
+    return (this.knownLines ??= ShapeOrder.linesOf([...ownSteps, ...this.recordedSteps]))
+  }
+
+  /** Returns the line that the recorded migrations from a shape draw, if there are any. */
+  private recordedLine(shape: Shape): ShapeOrder.Line | undefined {
+    return this.linesOfStore.find(({ from }) => ShapeOrder.isSame(from, shape))
+  }
+
+  /**
+   * The old shapes from which migrations lead to the application's Schema. That includes migrations that only the store
+   * remembers.
+   */
+  get migratedFrom(): ReadonlyArray<Shape> {
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    return this.lines.filter((line) => ShapeOrder.isPast(own, line)).map(({ from }) => from)
+  }
+
+  /** Lists why a migration does not apply to the values of a stored schema. Empty if it does. */
+  private whyNotMatching(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
+    if (isBack === true && this.fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
+    // The values of an earlier, narrower Schema may happen to fit the `from` of a migration back. But the forward
+    // migration has never converted them, so they must not be converted back.
+    if (isBack === true && stored.number < this.ownNumber && !ShapeOrder.fits(shape, stored.shape))
+      return ["value: it is no later form of the Schema of the migration back"]
+    return ShapeOrder.whyNotMatching(stored, this.withNumber(shape), this.lines)
+  }
+
+  /**
+   * Whether values of the shape `stored` can be read under the application's Schema as they are, and `stored` is not
+   * exactly a migration's `from`.
+   */
+  private fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
+    return ShapeOrder.fits(stored, this.declared.description.value!) && !ShapeOrder.isSame(stored, from)
+  }
+
+  /** The migrations that must convert the values of a shape, the best first. */
+  migrationsFrom(stored: ShapeOrder.Numbered): ReadonlyArray<PreparedMigration> {
+    const { description, migrations } = this.declared
+    if (migrations.length === 0 || ShapeOrder.isSame(stored.shape, description.value!)) return []
+    return ShapeOrder.bestFirst(migrations.filter((each) => this.whyNotMatching(stored, each).length === 0))
+  }
+
+  /** Decides how the application reads the values of one stored schema, or why it can't. */
+  verdictOn(record: SchemaRecord): Verdict {
+    const { number } = record
+    if (record === this.own) return { number, reading: undefined }
+    if (!this.records.includes(record)) return { number, reading: this.readingOfDropped(record) }
+    const own = this.declared.description
+    const stored = descriptionOf(record)
+    if (stored.format !== 1 || stored.kind !== own.kind) {
+      return this.fatal(
+        number,
+        `${this.label} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
+          `Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name. ${howToDrop(this.declared.name)}`
+      )
+    }
+    const keys = incompatibilities(stored.key, own.key, "key")
+    if (keys.length > 0 && number < this.ownNumber && !isSuccessor(own, stored)) {
+      return this.fatal(
+        number,
+        this.incompatible(number, [...keys, ...incompatibilities(stored.value, own.value, "value")]) +
+          `Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name. ${withoutValues(this.declared.name)}`
+      )
+    }
+    const verdict = stored.value === undefined ? { number, reading: undefined } : this.onValues(number, stored)
+    if (keys.length === 0) return verdict
+    return { ...verdict, warning: `${this.label} may have keys that this process cannot read:\n${listOf(keys)}` }
+  }
+
+  /**
+   * Returns how to read the values of a dropped schema. Such values exist only if a take from a queue was interrupted,
+   * and has put its items back after the drop. They are read if they fit or have a migration, and refused otherwise.
+   */
+  private readingOfDropped(record: SchemaRecord): Reading | undefined {
+    const { key, kind, value } = descriptionOf(record)
+    const own = this.declared.description
+    if (kind !== own.kind || incompatibilities(key, own.key, "key").length > 0) return droppedReading
+    if (value === undefined) return undefined
+    const { reading } = this.onValues(record.number, descriptionOf(record))
+    return reading === undefined || reading.how === "migrate" ? reading : droppedReading
+  }
+
+  private fatal(number: number, message: string): Verdict {
+    const mismatch = mismatchOf(this.declared.name, message)
+    return { number, mismatch, reading: { how: "refuse", isNewer: true, error: () => mismatch } }
+  }
+
+  private incompatible(number: number, why: ReadonlyArray<string>): string {
+    return `${this.label} was stored under an incompatible schema (number ${number}):\n${listOf(why)}`
+  }
+
+  /** Applies the rules 2 to 6 at the top of this file to the values of a stored schema. */
+  private onValues(number: number, description: Description): Verdict {
+    const stored = { shape: description.value!, number }
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    const migrations = this.migrationsFrom(stored)
+    const [best] = migrations
+    if (best !== undefined && this.returnsBy(best, stored)) return this.fatal(number, this.hasReturned(number))
+    if (best !== undefined) return { number, reading: { how: "migrate", migrations, isNewer: best.isBack === true } }
+    const why = differences(stored.shape, own.shape)
+    const needsMigration = ShapeOrder.isBefore(stored, own, this.lines)
+    const wasMigrated = ShapeOrder.isBefore(own, stored, this.lines)
+    if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
+    if (needsMigration) {
+      return this.needsMigration(stored, [...why, hasMigrationElsewhere])
+    }
+    if (wasMigrated) {
+      return this.newer(number, [
+        ...why,
+        "value: a newer version of the application has migrated it from this application's Schema"
+      ])
+    }
+    if ((number < own.number || this.mustRegisterAnew) && !isSuccessor(this.declared.description, description)) {
+      return { ...this.needsMigration(stored, why), isRetirable: true }
+    }
+    const { isComplete, read } = newerReader(stored, own.shape, (key) =>
+      newerValue(key, number, why, this.declared.part)
+    )
+    const verdict = this.newer(number, why)
+    if (read === undefined) return verdict
+    return { ...verdict, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
+  }
+
+  /**
+   * Whether a new migration forwards leads to a Schema that an earlier release has had without it. The store knows a
+   * release only by its Schema, so it could not tell the two apart.
+   */
+  private returnsBy(migration: PreparedMigration, stored: ShapeOrder.Numbered): boolean {
+    if (migration.isBack === true || this.isRecorded(migration)) return false
+    if (this.stored.history.dropped.includes(stored.number)) return false
+    const first = this.withNumber(this.declared.description.value!)
+    // A Schema that is only narrower than an earlier one is new.
+    if (!Number.isFinite(first.number) && this.recordedLine(first.shape) === undefined) return false
+    if (ShapeOrder.isBefore(first, stored, this.linesOfStore)) return true
+    // A higher number alone proves nothing: an import may bring an old schema into a store that has the new one.
+    if (first.number < stored.number) return ShapeOrder.fits(first.shape, stored.shape)
+    // A migration from a wider Schema also matches the older values that the earlier release has read as they are.
+    return (
+      ShapeOrder.fits(first.shape, migration.shape) &&
+      this.fitsOwnRatherThan(stored.shape, migration.shape) &&
+      !ShapeOrder.isBefore(stored, first, this.linesOfStore)
+    )
+  }
+
+  /** The annotation that makes the application's Schema differ from all that the collection has had. */
+  get newVersion(): string {
+    const shapes = [this.declared.description, ...this.records.map(descriptionOf)].flatMap(({ value }) => value ?? [])
+    const version = Math.max(1, ...[...shapes, ...this.lines.map(({ from }) => from)].map(versionOf)) + 1
+    return `\`.annotate({ storedVersion: ${version} })\``
+  }
+
+  private hasReturned(number: number): string {
+    return (
+      `${this.label} has a migration from schema number ${number} to a Schema that it has had before. The store could not tell this release from the earlier one. Nothing was read or written. ` +
+      `If the migration is from a later Schema, for a rollback or a rolling deploy, make it with Migrations.migrationBack. Otherwise make the Schema new: add ${this.newVersion} to it or to one of its fields, also where a migrationBack names it`
+    )
+  }
+
+  /**
+   * Whether the application's schema is retired, but is allowed to be written under again. Schemas that were registered
+   * since were never compared with it. So it must pass the same test as a new Schema: it must be able to read their
+   * values. Otherwise its first write would stop the processes that use them.
+   */
+  private get mustRegisterAnew(): boolean {
+    const { fenced, retired } = this.stored.history
+    const own = this.ownNumber
+    return retired.includes(own) && !fenced.some(({ isLifted, number }) => number === own && isLifted !== true)
+  }
+
+  /** The schemas in use whose values the application neither converts nor reads as they are. */
+  get retirable(): ReadonlyArray<Retirable> {
+    return this.records.flatMap((record) => {
+      const { isRetirable, mismatch } = this.verdictOn(record)
+      if (isRetirable !== true || this.stored.history.retired.includes(record.number)) return []
+      return [{ record, isBlocking: mismatch !== undefined, reading: this.sharedReading(record) }]
+    })
+  }
+
+  /**
+   * Returns how the application can read those values of a stored schema that its own Schema also accepts. Returns
+   * `undefined` unless both schemas are widenings of one common schema, with no migration on the way. Only then do
+   * equal bytes mean the same under both.
+   */
+  private sharedReading({ number }: SchemaRecord): Reading | undefined {
+    const stored = this.numbered(number)
+    const own = { shape: this.declared.description.value!, number: this.ownNumber }
+    const hasGrown = (from: ShapeOrder.Numbered, to: ShapeOrder.Numbered) =>
+      ShapeOrder.fits(from.shape, to.shape) &&
+      this.lines.every((line) => ShapeOrder.isPast(from, line) === ShapeOrder.isPast(to, line))
+    if (![own, ...this.inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
+    const why = differences(stored.shape, own.shape)
+    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.declared.part))
+    return read && { how: "newer", read }
+  }
+
+  /**
+   * Returns a warning about what the release that is running now can't do once this application writes. The store knows
+   * nothing of releases, so the latest schema in use stands for the running one. Returns `undefined` if nothing
+   * changes, or the application has written already.
+   */
+  get effectOnRunning(): string | undefined {
+    const shape = this.declared.description.value
+    const inUse = this.inUse
+    const running = inUse.at(-1)
+    if (shape === undefined || running === undefined || ShapeOrder.isSame(running.shape, shape)) return undefined
+    const { reading } = this.verdictOn(this.records.find(({ number }) => number === running.number)!)
+    if (inUse.some((each) => ShapeOrder.isSame(each.shape, shape))) return undefined
+    const start = `${this.label} gets a new Schema. The running release (schema number ${running.number}) will`
+    if (reading?.how === "migrate") {
+      if (reading.isNewer) return undefined
+      return `${start} fail with Undecodable for each value that this one writes, also after a rollback. That is not so if it has a Migrations.migrationBack. Otherwise first deploy it with one`
+    }
+    if (reading !== undefined) return undefined
+    const isReadable = ShapeOrder.fits(ShapeOrder.withoutNewFields(shape, running.shape), running.shape)
+    const what = isReadable ? "updates a value that has a new field" : "reads a value that only the new Schema allows"
+    return `${start} fail with Undecodable if it ${what}, also after a rollback. To prevent that, write such values only when that release is gone`
+  }
+
+  /** The verdict on the values of a newer release that this application can't read. Only reads of such values fail. */
+  private newer(number: number, why: ReadonlyArray<string>): Verdict {
+    const reading: Reading = {
+      how: "refuse",
+      isNewer: true,
+      shape: this.numbered(number).shape,
+      error: (key) => newerValue(key, number, why, this.declared.part)
+    }
+    if (this.stored.history.retired.includes(number)) return { number, reading }
+    const warning = `${this.label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
+    return { number, reading, warning, isRetirable: true }
+  }
+
+  /** The verdict on old values for which the application has no migration. */
+  private needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
+    const { number } = stored
+    const details = this.forward.map((each) => this.unmatched(stored, each)).join("")
+    if (this.declared.part !== undefined) return this.partNeedsMigration(number, listOf(why) + details)
+    const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
+    if (this.stored.history.retired.includes(number)) return { number, reading }
+    const advice =
+      details === ""
+        ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
+        : "Give a migration exactly the old Schema, or add another one for it"
+    const message = `${this.incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.declared.name)}`
+    // If a later schema exists that this application can read, a process with the migration has written before. It may
+    // have replaced all old values. The mismatch then counts only if an old value is left.
+    const dependsOnValues = this.records.some((each) => each.number > number && this.canRead(each))
+    return { number, reading, mismatch: mismatchOf(this.declared.name, message), dependsOnValues }
+  }
+
+  private partNeedsMigration(number: number, why: string): Verdict {
+    const { name, part } = this.declared
+    const message = `${this.label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${part}Migrations\`, or make the change compatible`
+    const error = (key: Key) => undecodable(message, { key: format(key) })
+    const isRetired = this.stored.history.retired.includes(number)
+    const lacksMigration = isRetired ? undefined : mismatchOf(name, message)
+    return { number, reading: { how: "refuse", isNewer: false, error }, lacksMigration }
+  }
+
+  /** Whether the values of a schema fit the application's own, or one of its migrations. */
+  private canRead(record: SchemaRecord): boolean {
+    const shape = descriptionOf(record).value
+    if (shape === undefined) return false
+    const { number } = record
+    return ShapeOrder.fits(shape, this.declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
+  }
+
+  private unmatched(stored: ShapeOrder.Numbered, migration: PreparedMigration): string {
+    const why = listOf(this.whyNotMatching(stored, migration))
+    return `The migration from ${describe(migration.shape)} does not match schema number ${stored.number}:\n${why}`
+  }
+
+  /**
+   * Reports the migrations that match no stored schema, each with its differences. A migration is not reported if it
+   * has done its work: the store has recorded it, and all schemas in use come after it.
+   */
+  unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
+    const { description } = this.declared
+    const migrations = this.forward
+    if (migrations.length === 0) return []
+    const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
+    const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
+      const record = this.records.find((each) => each.number === number)
+      if (record === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
+      return [{ shape: descriptionOf(record).value!, number, reading }]
+    })
+    const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
+      (reading === undefined || reading.how === "newer") && !ShapeOrder.isSame(shape, description.value!)
+    return migrations.flatMap((migration) => {
+      const line = this.recordedLine(migration.shape)
+      const others = inUse.filter((each) => line === undefined || !ShapeOrder.isPast(each, line))
+      if (used.includes(migration) || others.length === 0) return []
+      // A migration from the application's own Schema has an error of its own.
+      if (ShapeOrder.isSame(migration.shape, description.value!)) return []
+      const details = others.map((each) => this.unmatched(each, migration)).join("")
+      const report = `${this.label} has a migration that matches no stored schema.\n${details}`
+      return [{ report, isSuspect: others.some(isReadUnconverted) }]
+    })
+  }
+
+  /** Whether the collection is stored as the kind that the application declares. */
+  get isSameKind(): boolean {
+    return this.records
+      .map(descriptionOf)
+      .every(({ format, kind }) => format === 1 && kind === this.declared.description.kind)
+  }
+
+  /** Whether the store knows the application's own schema. */
+  get isRegistered(): boolean {
+    return Number.isFinite(this.ownNumber)
+  }
+}
+
+/** Whether the stored schema can read everything that this process writes. */
+const isSuccessor = (own: Description, stored: Description): boolean =>
+  incompatibilities(own.key, stored.key, "key").length + incompatibilities(own.value, stored.value, "value").length ===
+  0
+
+const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: string | undefined): StoreError =>
+  undecodable(
+    `The value of ${formatEntry(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
+      "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
+      (part === undefined
+        ? ". If that release is gone, you can also overwrite or remove the value"
+        : ` to \`${part}Migrations\``),
+    { key: format(key), newerSchema: number }
+  )
+
+const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, details: string): StoreError =>
+  undecodable(
+    `An old process wrote the value of ${formatEntry(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
+      "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite the value, or delete it with Migrations.removeUnreadable",
+    { key: format(key) }
+  )
+
+const droppedReading: Reading = {
+  how: "refuse",
+  isNewer: false,
+  error: (key) =>
+    undecodable(
+      `The value of ${formatEntry(key)} belongs to a dropped collection of the same name. ` +
+        "It is unchanged. Overwrite the value, delete it with Migrations.removeUnreadable, or add a migration from its Schema",
+      { key: format(key) }
+    )
+}

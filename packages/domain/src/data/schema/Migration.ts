@@ -1,0 +1,99 @@
+/** A migration: the old Schema of a collection's values, and a function that converts them to the current one. */
+import type * as Schema from "effect/Schema"
+import type { Shape } from "../../core/values/Shape.ts"
+import type { Codec } from "./Codec.ts"
+
+/** Converts values of an old Schema to the current one. */
+export interface Migration<in out From, out To> {
+  readonly from: Schema.Constraint
+  readonly up: (value: From) => To
+  /** What `up` gets for the fields that are not stored. `DStruct.migration` sets it. */
+  readonly initial?: object | undefined
+  /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
+  readonly isBack?: boolean | undefined
+  /**
+   * Only for a migration back. Gets a value of the later Schema, and returns it together with what it becomes when it
+   * is converted to the current Schema and back again. `"allowLoss"` if the application accepts any difference.
+   * `migrationBack` sets it.
+   */
+  readonly roundTrip?: ((value: From) => readonly [before: unknown, after: unknown]) | "allowLoss" | undefined
+}
+
+/** Says when a process may update or move a value that it reads through a migration back. By default, never. */
+export interface BackOptions<Later, Current> {
+  /**
+   * The function of the later version's `migration`. With it, a value may be updated if converting it down and up again
+   * loses nothing: `up(down(value))` equals the value. For other values, the update fails with `Undecodable`.
+   */
+  readonly up?: ((value: Current) => Later) | undefined
+  /** Lets every update succeed. Whatever `down` drops is then lost. */
+  readonly allowLoss?: boolean | undefined
+}
+
+/**
+ * Makes a migration, for the option `migrations` of a collection. `from` is the Schema that old values were written
+ * under. `up` converts them to the collection's current Schema in one step: migrations are not chained. It runs at each
+ * read of an old value until `Migrations.migrate` has rewritten it, so it must always give the same result.
+ * `Migrations.check` tests that.
+ *
+ * A top-level field that keeps its name and its Schema must keep its value, or the read fails with `Undecodable`. So
+ * indexes by such fields need no new build. If the meaning of a field changes, give the field a new name.
+ *
+ * A migration runs for every stored Schema whose values fit `from`, even if they also fit the current one. If several
+ * match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result does not fit, the read
+ * fails with `Undecodable`. An application whose Schema is `from` can't read what yours writes, unless it has a
+ * `migrationBack`.
+ *
+ * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
+ * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
+ *   ones. To turn euros into cents, also rename the field. Only `(value) => value` from the current Schema
+ *   is ignored, because it would change nothing.
+ * - The collection has had the current Schema before `from`. The store could not tell this release from a rollback. Make
+ *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. If `from` is a later Schema, use
+ *   `migrationBack`.
+ * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
+ *   probably wrong, and the error lists the differences. If there are no such values, or once values of the current
+ *   Schema are stored, this is only a warning in the log and in `check`.
+ */
+export const migration = <S extends Schema.Constraint, B>(
+  from: S,
+  up: (value: S["Type"]) => B
+): Migration<S["Type"], B> => ({
+  from,
+  up
+})
+
+/**
+ * Makes a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
+ * before that Schema, so that both versions can run side by side, and you can roll back.
+ *
+ * It converts the values that were written under `from`, and those that fit `from` but not the current Schema. So it
+ * never touches what this version could read before. Unlike a `migration`, it need not match any stored Schema, and it
+ * changes no index. To undo a finished migration, pass the collection to `Migrations.migrate`.
+ *
+ * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
+ * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the
+ * transaction has not read replaces the value, as always.
+ *
+ * For a `DStruct`, use `DStruct.migrationBack`.
+ */
+export const migrationBack = <S extends Schema.Constraint, B>(
+  from: S,
+  down: (value: S["Type"]) => B,
+  { allowLoss, up }: BackOptions<S["Type"], B> = {}
+): Migration<S["Type"], B> => ({
+  from,
+  up: down,
+  isBack: true,
+  roundTrip: allowLoss === true ? "allowLoss" : up && ((value) => [value, up(down(value))])
+})
+
+/** Whether a function is `(value) => value`. Only its source can prove that for all values. */
+export const isIdentity = (up: Migration<never, unknown>["up"]): boolean =>
+  /^\(?\s*([\w$]+)\s*\)?\s*=>\s*\1\s*$/.test(Function.prototype.toString.call(up))
+
+/** A migration with the codec of its old Schema. */
+export interface PreparedMigration extends Migration<any, unknown> {
+  readonly shape: Shape
+  readonly codec: Codec<unknown>
+}

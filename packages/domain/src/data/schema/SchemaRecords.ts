@@ -1,0 +1,247 @@
+/**
+ * Reads and writes the cells in which a store records the schemas of its collections.
+ *
+ * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
+ * removed, because a running process may still write under that number. All that can change is in one more cell per
+ * collection, the `History`. A *part* of a collection is a further Schema in it, such as that of the results of a job
+ * queue. Each part has numbers and a history of its own.
+ */
+import { corrupt } from "../../backend/errors.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
+import * as SystemKeys from "../../core/SystemKeys.ts"
+import { equal, type Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import * as Bytes from "../../core/values/ValueCodec.ts"
+import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+
+/** What a schema's cell contains. */
+export interface Description {
+  readonly format: 1
+  readonly kind: string
+  readonly key: Shape | undefined
+  readonly value: Shape | undefined
+}
+
+/** A schema as its cell has it. `text` is a `Description` as JSON. */
+export interface SchemaRecord {
+  readonly key: Key
+  readonly name: string
+  readonly number: number
+  readonly text: string
+}
+
+/** What has happened to the schemas of a collection. */
+export interface History {
+  /**
+   * The migrations of all processes that have written to the collection. Each has the shape that it converts from, and
+   * the number of the schema that it converts to.
+   */
+  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
+  /**
+   * The migrations that processes have used for reading before their first write. Their own schemas had no numbers yet,
+   * so `to` is a shape. `after` is the highest schema number at that time.
+   */
+  readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
+  /** The schemas under which `migrate` has forbidden to write. */
+  readonly fenced: ReadonlyArray<FencedSchema>
+  /** The numbers of the schemas of which `migrate` has left no value. */
+  readonly retired: ReadonlyArray<number>
+  /**
+   * The schemas that `migrate` is about to retire, each with the revision that it has begun for that. A write under
+   * such a schema takes it off this list.
+   */
+  readonly retiring: ReadonlyArray<{ readonly number: number; readonly revision: number }>
+  /** Schemas from before the collection was dropped. */
+  readonly dropped: ReadonlyArray<number>
+  /** Whether a drop has begun and not ended. */
+  readonly isDropping: boolean
+  /** Set if that drop is part of a reset, after which all processes go on. */
+  readonly isReset?: true
+  /** The revision that began with the last drop (`revision.ts`), or 0. */
+  readonly droppedIn: number
+}
+
+/**
+ * A schema under which writes are forbidden, because `migrate` converts its values to the schema `to`. `revision` is
+ * the revision that began with that ban.
+ */
+export interface FencedSchema {
+  readonly number: number
+  readonly to: number
+  readonly revision: number
+  /** Set when the schema has come into use again. */
+  readonly isLifted?: true
+}
+
+export const noHistory: History = {
+  migrations: [],
+  readThrough: [],
+  fenced: [],
+  retired: [],
+  retiring: [],
+  dropped: [],
+  isDropping: false,
+  droppedIn: 0
+}
+
+/** All schemas of a collection by their numbers, also those that were dropped. */
+export interface StoredSchemas {
+  readonly records: ReadonlyArray<SchemaRecord>
+  readonly history: History
+  /** The schemas of the collection's parts, by their names. */
+  readonly parts?: ReadonlyMap<string, StoredSchemas>
+}
+
+/** The schemas of all collections are below this key. */
+export const schemasPrefix = SystemKeys.perCollection.schemas
+
+const historyPart = "history"
+
+const prefixOf = (name: string, part: string | undefined): Key =>
+  schemasPrefix + encode(part === undefined ? [name] : [name, true, part])
+
+export const historyKey = (name: string, part?: string): Key =>
+  checkLength(prefixOf(name, part) + encodePart(historyPart))
+
+export const recordKey = (name: string, number: number, part?: string): Key => prefixOf(name, part) + encodePart(number)
+
+/**
+ * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: it would
+ * also cover longer names that continue with a zero byte.
+ */
+export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+/**
+ * Reads the schema cells below a key, and groups them by the name of their collection. Ignores cells with malformed
+ * keys.
+ */
+const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
+
+const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
+  const named = cells.flatMap(({ key, value }): ReadonlyArray<SchemaCell> => {
+    const [, , name, first, part, last] = partsOf(key)
+    if (typeof name !== "string") return []
+    const isOfPart = first === true && typeof part === "string"
+    return [{ key, value, name, part: isOfPart ? part : undefined, number: isOfPart ? last : first }]
+  })
+  const byName = Map.groupBy(named, ({ name }) => name)
+  return new Map(Array.from(byName, ([name, ofName]) => [name, schemasOf(ofName, undefined)]))
+}
+
+/** A cell below `schemasPrefix`. `number` is the last part of its key. */
+interface SchemaCell extends Item {
+  readonly name: string
+  readonly part: string | undefined
+  readonly number: unknown
+}
+
+/**
+ * Joins the schemas of a collection with its history. The history is parsed at its first use. So a corrupted history
+ * fails only its own collection, and not a list of all collections.
+ */
+const schemasOf = (cells: ReadonlyArray<SchemaCell>, part: string | undefined): StoredSchemas => {
+  const own = cells.filter((each) => each.part === part)
+  const cell = own.find(({ number }) => number === historyPart)
+  const parts = new Set(part === undefined ? cells.flatMap((each) => each.part ?? []) : [])
+  let history: History | undefined
+  return {
+    records: own.flatMap(({ key, name, number, value }) =>
+      typeof number !== "number"
+        ? []
+        : {
+            key,
+            name,
+            number,
+            get text() {
+              return parse(value, key, (text) => text)
+            }
+          }
+    ),
+    parts: new Map(Array.from(parts, (each) => [each, schemasOf(cells, each)])),
+    get history() {
+      return (history ??=
+        cell === undefined
+          ? noHistory
+          : parse(cell.value, cell.key, (text): History => ({ ...noHistory, ...(JSON.parse(text) as History) })))
+    }
+  }
+}
+
+const noSchemas: StoredSchemas = { records: [], history: noHistory }
+
+/** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
+export const readStored = (tx: TxView, name: string, part?: string): StoredSchemas => {
+  const stored = storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
+  return part === undefined ? stored : (stored.parts?.get(part) ?? noSchemas)
+}
+
+/** Fetches what `readStored` reads, together with other keys. */
+export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<Key>): void =>
+  tx.prefetch([SystemKeys.restoreMarker, ...others], [keysBelow(schemasPrefix + encodePart(name))])
+
+/** Like `readStored`, for cells that were read already. */
+export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
+  byNameOf(cells).get(name) ?? noSchemas
+
+/**
+ * Reads the schemas below a key, without those that were dropped. The schemas of each collection are sorted from old to
+ * current: first the retired schemas, then those that a migration converts from, then the rest by their numbers.
+ */
+export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
+  [...readByName(tx, prefix).values()].flatMap((stored) => {
+    try {
+      return fromOldToCurrent(stored)
+    } catch (error) {
+      // One corrupted history must not fail the list of all collections. The error is reported when that collection is
+      // used.
+      if (prefix === schemasPrefix) return stored.records
+      throw error
+    }
+  })
+
+/** The schemas of one collection, as `readSchemas` has them. */
+export const fromOldToCurrent = ({ history, records }: StoredSchemas): ReadonlyArray<SchemaRecord> =>
+  records
+    .filter(({ number }) => !history.dropped.includes(number))
+    .sort((a, b) => rankOf(a, history) - rankOf(b, history))
+
+/**
+ * Returns the rank of a schema for `readSchemas`. Numbers alone don't give the order, because an import of old values
+ * can give an old schema the highest number.
+ */
+const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {
+  if (retired.includes(record.number)) return 0
+  try {
+    const { value } = JSON.parse(record.text) as Description
+    return migrations.some(({ from }) => equal(from, value!)) ? 1 : 2
+  } catch {
+    // The schema is corrupted. That is reported when the schema is used, and must not fail the sort.
+    return 2
+  }
+}
+
+export const writeHistory = (tx: TxView, name: string, history: History, part?: string): void =>
+  tx.set(historyKey(name, part), jsonValue(JSON.stringify(history)))
+
+export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
+
+const partsOf = (key: Key): ReadonlyArray<unknown> => {
+  try {
+    return decodeKey(key)
+  } catch {
+    return []
+  }
+}
+
+const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
+  try {
+    return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
+  } catch (error) {
+    throw corrupt(`A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`, {
+      key: format(key)
+    })
+  }
+}

@@ -1,0 +1,666 @@
+/**
+ * Registers the Schema of a collection in a store, and knows how to read the values that were written under the
+ * collection's other Schemas.
+ *
+ * Before its first operation on a store, a collection compares its Schema with the stored schemas (`Comparison.ts`).
+ * The schema is registered by the first write, in that write's transaction. Later writes read no schema. So if a
+ * release is rolled back before it has written, it leaves no schema that could confuse the older release.
+ *
+ * There is one thing that opening does write. It records the migrations that convert stored values, because a later
+ * release must not read these values without them.
+ *
+ * Each handle has one `Registration`, which is also its `Opening`. A *part* of a collection is a further Schema in it,
+ * such as that of the results of a job queue, and has a `Registration` of its own. A *fence* says whether this process
+ * may still write after a `migrate` or a `drop` (`writeFences.ts`).
+ */
+import * as Effect from "effect/Effect"
+import { corrupt, limitExceeded, schemaMismatch, unavailable, undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell } from "../../core/commits/Commit.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
+import { isSame } from "../../core/values/ShapeOrder.ts"
+import { equal, type Shape, versionOf } from "../../core/values/Shape.ts"
+import { describe } from "../../core/values/ShapeDifference.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { maxSchemaNumber, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { hasSameContent } from "../../core/values/ValueMetadata.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { Opening } from "../../stm/kernel/OperationSpec.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { getUsuallyAbsent } from "../../stm/reads/guesses.ts"
+import * as Operation from "../../stm/run/Operation.ts"
+import { Codec } from "./Codec.ts"
+import { Comparison, labelOf, mismatchOf, type Reading, type Retirable, type Verdict } from "./Comparison.ts"
+import {
+  revisionKey,
+  isFenced,
+  isSuccessor,
+  lifted,
+  raiseRevision,
+  usedSince,
+  wasDropped,
+  wasMigrated
+} from "./revision.ts"
+import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
+import type { ValueReader } from "./newerValues.ts"
+import * as Records from "./SchemaRecords.ts"
+import { cellsOf, hasValueOf, type ValuePlaces } from "./valueCells.ts"
+import { noteWrite, reopen, type WriteFence } from "../../stm/run/writeFences.ts"
+
+export { migration, type Migration } from "./Migration.ts"
+export type { ValueReader } from "./newerValues.ts"
+export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
+
+/** What this process knows of a collection's schemas in one store. */
+export interface KnownSchemas {
+  /** The schema number for new values. `undefined` until the write that registered it is known to be committed. */
+  number: number | undefined
+  /**
+   * The last attempt that has registered the schema, and the cell that it wrote. Further writes of that attempt use
+   * this, and needn't compare the schemas again.
+   */
+  registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
+  /** How to read the values of each schema number. `undefined`: with the collection's own codec, as they are. */
+  readonly readings: Map<number, Reading | undefined>
+  /** The revision since which this process uses the collection (`revision.ts`). */
+  readonly since: number
+  readonly fence: WriteFence
+  readonly purpose: Purpose
+}
+
+export interface RegistrationOptions {
+  readonly name: string
+  /** The kind of the collection, such as `DMap`. It must stay the same. */
+  readonly kind: string
+  readonly store: StoreKey<any>
+  readonly key?: Shape | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
+  /** The codec of current values. */
+  readonly codec?: Codec<any> | undefined
+  /** Whether the collection refuses to open until `migrate` has rewritten all values that need a migration. */
+  readonly mustMigrateFirst?: boolean | undefined
+  /** Set if these are the schemas of a part of the collection: its name, and where its values are. */
+  readonly part?: (ValuePlaces & { readonly name: string }) | undefined
+  /** The parts of the collection. They open with it. */
+  readonly parts?: ReadonlyArray<Registration> | undefined
+}
+
+/** What a comparison with a store has found. */
+export interface Findings {
+  readonly store: object
+  readonly schemas: KnownSchemas
+  /** Why the application must not use the collection. */
+  readonly mismatches: ReadonlyArray<StoreError>
+  /** Looks for values of a part that lack a migration, and returns an error for each of their schemas. */
+  readonly lackingMigrations: Effect.Effect<ReadonlyArray<StoreError>, StoreError, any>
+  /** Why single values may fail. */
+  readonly warnings: ReadonlyArray<string>
+  readonly comparison: Comparison
+  /** Reports of the migrations that match no stored schema. Those that are serious are in `mismatches` instead. */
+  readonly unusedMigrations: ReadonlyArray<string>
+  /** The migrations that the store must record before the application reads. */
+  readonly unrecorded: ReturnType<Comparison["unrecorded"]>
+}
+
+/**
+ * Why a collection is opened:
+ * - `use`: for the operations of the application.
+ * - `check`: only to compare the schemas. This records nothing in the store.
+ * - `repair`: accepts old values even if `mustMigrateFirst` is set. It is for `removeUnreadable`, and for `migrate`
+ *   when it must open the collection again because the revision has changed.
+ * - `migrate`: like `repair`, and may also write under a schema that an earlier `migrate` has fenced off.
+ * - `retire`: like `repair`, and also accepts the schemas that `migrate` may retire.
+ */
+type Purpose = "use" | "check" | "repair" | "migrate" | "retire"
+
+/** What an opening has read in one transaction. */
+interface Opened {
+  readonly store: object
+  readonly comparison: Comparison
+  readonly verdicts: ReadonlyArray<Verdict>
+  readonly revision: number
+  /** The cell of the revision. */
+  readonly cell: Cell | undefined
+  readonly firstSchema: WriteFence["firstSchema"]
+}
+
+/** The schemas of one collection. Reads them once per store. */
+export class Registration {
+  readonly name: string
+  readonly part: string | undefined
+  readonly places: ValuePlaces
+  /** The collection's own schema. */
+  description: Records.Description
+  /** The description as JSON. A stored schema is the collection's own if it has the same text. */
+  text: string
+  readonly migrations: ReadonlyArray<PreparedMigration>
+  private readonly options: RegistrationOptions
+  private readonly historyKey: Key
+  /** Whether the collection was made from a stored schema, without its application. */
+  isAdopted = false
+  /**
+   * A key that the writers of this collection read with `getUsuallyAbsent`. Once that function has found the key
+   * absent, it needs no round trip. So opening reads the key, too, which saves the first write one.
+   */
+  usuallyAbsent: Key | undefined = undefined
+  private readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
+  private readonly schemasByStore = new WeakMap<object, KnownSchemas>()
+  private lastStore: object | undefined = undefined
+  private lastSchemas: KnownSchemas | undefined = undefined
+  /**
+   * Reads the stored schemas. Runs before the first operation on a store, in its own transaction (`Operation.Opening`).
+   */
+  readonly open: Effect.Effect<void, StoreError, any>
+  openedIn: object | undefined = undefined
+
+  constructor(options: RegistrationOptions) {
+    const { codec: currentCodec, key, kind, name } = options
+    this.name = name
+    this.options = options
+    this.part = options.part?.name
+    this.places = options.part ?? cellsOf(name)
+    this.historyKey = Records.historyKey(name, this.part)
+    this.description = { format: 1, kind, key, value: currentCodec?.shape }
+    this.text = JSON.stringify(this.description)
+    this.migrations = (options.migrations ?? []).flatMap((migration) => {
+      const { from, up } = migration
+      const codec = new Codec<unknown>(
+        from,
+        currentCodec?.mayNeedEffect === false,
+        currentCodec?.cellsOf,
+        currentCodec?.customFormat
+      )
+      const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
+      return isWithoutEffect ? [] : [{ ...migration, shape: codec.shape, codec }]
+    })
+    this.open = this.openFor("use")
+  }
+
+  get kind(): string {
+    return this.description.kind
+  }
+
+  /**
+   * Compares the schemas, and fails with the first mismatch. Otherwise keeps the result for this store's operations.
+   */
+  private openFor(purpose: Purpose): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const parts = purpose === "use" ? (this.options.parts ?? []) : []
+      const opened = Effect.forEach(parts, ({ open }) => open, { concurrency: "unbounded" })
+      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* parts.length === 0
+        ? this.inspect(purpose)
+        : Effect.zipWith(this.inspect(purpose), opened, (findings) => findings, { concurrent: true })
+      if (mismatches.length > 0) return yield* mismatches[0]!
+      // If a part is fenced off, all writes to the collection are refused. Otherwise a worker whose results are fenced
+      // off would run each job in vain.
+      for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
+      // A check normally leaves its result in the handle. But if the application already uses this handle, its
+      // operations rely on a complete opening. So the collection is opened for use instead.
+      if (purpose === "check" && this.usedIn(store) !== undefined) return yield* this.open
+      const isTrial = purpose === "check" || purpose === "retire"
+      if (unrecorded.shapes.length > 0 && !isTrial) yield* this.recordMigrations(unrecorded.isInvisible)
+      this.schemasByStore.set(store, schemas)
+      // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
+      // result from its cache.
+      this.lastStore = undefined
+      if (!isTrial) for (const report of unusedMigrations) yield* Effect.logWarning(report)
+    })
+  }
+
+  /** Returns the result of the last opening, unless this process has only checked the collection. */
+  private usedIn(store: object): KnownSchemas | undefined {
+    const known = this.schemasByStore.get(store)
+    return known?.purpose === "check" ? undefined : known
+  }
+
+  /**
+   * Records in the store the migrations through which this process reads. That may fail, for example for a user who may
+   * only read. The process then goes on, unless `isNeeded` is set. That flag says that the old values also fit the new
+   * Schema, so that only this record can tell a later release to migrate them.
+   */
+  private recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
+    const record = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
+      const comparison = this.compare(tx)
+      const { history, records } = comparison.stored
+      const { shapes } = comparison.unrecorded(records.map((each) => this.verdictOn(comparison, each)))
+      if (shapes.length === 0 || history.isDropping) return
+      const added = shapes.map((from) => ({ from, to: this.description.value!, after: records.at(-1)!.number }))
+      this.writeHistory(tx, { ...history, readThrough: [...history.readThrough, ...added] })
+    })
+    return Effect.catch(record, (error) => {
+      if (!isNeeded) return Effect.void
+      return Effect.fail(error.reason._tag === "Denied" ? cannotRecord(this.name) : error)
+    })
+  }
+
+  readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
+
+  readonly afterWrite = (tx: TxView): void => noteWrite(tx, this.fenceIn(tx.store))
+
+  /**
+   * Makes the opening for `migrate` and its like. It reads the stored schemas again, and accepts old values even if
+   * `mustMigrateFirst` is set.
+   */
+  openingTo(purpose: Exclude<Purpose, "use">): Opening<any> {
+    return {
+      name: this.name,
+      kind: this.kind,
+      open: this.openFor(purpose),
+      afterWrite: this.afterWrite,
+      openedIn: undefined
+    }
+  }
+
+  /**
+   * Makes a stored schema the collection's own. Tools without the application's code build collections from stored
+   * schemas (`Catalog.ts`), and the rebuilt Schema may differ from the original. `readerOf` then reads the values of
+   * the other stored schemas. Without it, these are compared as usual.
+   */
+  adopt(description: Records.Description, readerOf: ((stored: Records.Description) => ValueReader) | undefined): void {
+    this.description = description
+    this.text = JSON.stringify(description)
+    this.isAdopted = true
+    this.readerOf = readerOf
+  }
+
+  /** Returns the schemas found in `store`. About 2 ns for the store that was used last. */
+  schemasIn(store: object): KnownSchemas {
+    if (store === this.lastStore) return this.lastSchemas!
+    const opened = this.schemasByStore.get(store)
+    if (opened === undefined) throw new Error(`collection ${JSON.stringify(this.name)} was used before it was opened`)
+    this.lastStore = store
+    this.lastSchemas = opened
+    return opened
+  }
+
+  /**
+   * Returns the old shapes from which migrations lead to this Schema, for the definition of an index. That includes
+   * migrations that only the store remembers. Throws `StoreError` (`SchemaMismatch`) while the collection is being
+   * dropped, because the drop would remove a new index while it is used.
+   */
+  migratedFrom(tx: TxView): ReadonlyArray<Shape> {
+    const comparison = this.compare(tx)
+    if (comparison.stored.history.isDropping) throw beingDropped(this.name, comparison.stored.history)
+    return comparison.migratedFrom
+  }
+
+  // Opening ----------------------------------------------------------------------------------------------------------
+
+  /** Compares the application's schema with the stored ones. Only reads. */
+  inspect(purpose: Purpose = "use"): Effect.Effect<Findings, StoreError, any> {
+    const { mustMigrateFirst = false, store } = this.options
+    const compared = Operation.make(store, `${this.name}.open`, (tx): Opened => {
+      const { usuallyAbsent } = this
+      const key = revisionKey(this.name)
+      Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
+      // The result is not needed. The call lets `getUsuallyAbsent` remember that the key is absent.
+      if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
+      const comparison = this.compare(tx)
+      const verdicts = this.verdicts(comparison, purpose)
+      const value = tx.get(key)
+      const cell = value && { value, version: tx.versionOf(key) }
+      const firstSchema = this.firstSchema(tx, comparison.stored)
+      return { store: tx.store, comparison, verdicts, revision: tx.counter(key), cell, firstSchema }
+    })
+    return Effect.flatMap(compared, (opened) => {
+      const { comparison, verdicts } = opened
+      const all = mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts
+      // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
+      // So only a search through the collection can tell whether a value is left.
+      const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
+        dependsOnValues === true ? this.hasValueOf(comparison, number) : Effect.succeed(mismatch !== undefined)
+      return Effect.map(Effect.filter(all, isRefused), (refused) =>
+        this.findings({ ...opened, verdicts: all }, refused, purpose)
+      )
+    })
+  }
+
+  /**
+   * If the collection has no schema yet, returns the cell that changes when any process stores one. For a new
+   * collection that is the cell of schema number 1. After a drop it is the history, because an old schema may come into
+   * use again.
+   */
+  private firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
+    if (isFreed(stored)) return { key: this.historyKey, version: tx.versionOf(this.historyKey), isOwn: () => false }
+    if (stored.records.length > 0) return undefined
+    const isOwn = (value: Value) => hasSameContent(value, Records.jsonValue(this.text))
+    return { key: Records.recordKey(this.name, 1, this.part), version: 0, isOwn }
+  }
+
+  private compare(tx: TxView): Comparison {
+    return new Comparison(this, this.readStored(tx))
+  }
+
+  readStored(tx: TxView): Records.StoredSchemas {
+    return Records.readStored(tx, this.name, this.part)
+  }
+
+  writeHistory(tx: TxView, history: Records.History): void {
+    Records.writeHistory(tx, this.name, history, this.part)
+  }
+
+  /** Returns the stored schema that a value names by its tag (`ValuePlaces`). */
+  schemaWithTag(tx: TxView, tag: number): Records.SchemaRecord | undefined {
+    return this.readStored(tx).records.find((record) => this.places.tagOf(record) === tag)
+  }
+
+  private hasValueOf({ stored }: Comparison, number: number): Effect.Effect<boolean, StoreError, any> {
+    return hasValueOf(
+      this.options.store,
+      this.places,
+      stored.records.find((each) => each.number === number)!
+    )
+  }
+
+  private verdicts(comparison: Comparison, purpose: Purpose): ReadonlyArray<Verdict> {
+    const retirable = purpose === "retire" ? comparison.retirable : []
+    return comparison.stored.records.map((record) => {
+      const verdict = this.verdictOn(comparison, record)
+      const found = retirable.find((each) => each.record === record)
+      return found === undefined ? verdict : { number: record.number, reading: found.reading ?? verdict.reading }
+    })
+  }
+
+  /** Returns the schemas that `migrate` retires if no value needs them. */
+  retirable(tx: TxView): ReadonlyArray<Retirable> {
+    return this.isAdopted ? [] : this.compare(tx).retirable
+  }
+
+  /** Whether `migrate` has fenced off this Schema for processes that start now. */
+  isFencedOff(tx: TxView): boolean {
+    const { fence } = this.compare(tx)
+    return fence !== undefined && fence.isLifted !== true
+  }
+
+  private verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
+    const { number } = record
+    const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
+    if (this.readerOf === undefined || !isOther) return comparison.verdictOn(record)
+    return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(record.text) as Records.Description) } }
+  }
+
+  /**
+   * For `mustMigrateFirst`: turns each verdict that needs a migration into a mismatch, as long as such values are left.
+   */
+  private refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
+    return verdicts.map((verdict) => {
+      const { number, reading } = verdict
+      if (reading?.how !== "migrate" || stored.history.retired.includes(number)) return verdict
+      const message = `${this.label} has old values (schema number ${number}) that its indexes can't find under the new Schema. Nothing was read or written. Run Migrations.migrate for it first`
+      return { ...verdict, mismatch: mismatchOf(this.name, message), dependsOnValues: true }
+    })
+  }
+
+  private get label(): string {
+    return labelOf(this)
+  }
+
+  /**
+   * Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the
+   * collection.
+   */
+  private rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
+    // `since` is the revision from which on this process uses the collection. A fence that was set after that always
+    // stops it. An older fence stops it unless that fence was lifted, or this process is a later release that merely
+    // has the same Schema again (`mayLift`).
+    const before = usedSince(store, this.name, this.usedIn(store)?.since, revision)
+    const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
+    const since = mayLift && purpose === "migrate" ? revision : before
+    const found = comparison.fence
+    const isRefused = found !== undefined && (found.revision > since || (found.isLifted !== true && !mayLift))
+    const fence: WriteFence = {
+      firstSchema,
+      key: revisionKey(this.name),
+      cell,
+      refusal: isRefused ? wasMigrated(this.name, comparison.newVersion) : undefined,
+      // Many transactions may notice the new revision, and call this. Once one has opened the collection again, the
+      // fence is another object, and the others need do nothing.
+      renew: Effect.suspend(() =>
+        this.fenceIn(store) === fence ? this.openFor(purpose === "migrate" ? "repair" : purpose) : Effect.void
+      )
+    }
+    return { since, fence, isDropped: comparison.stored.history.droppedIn > before }
+  }
+
+  private findings(opened: Opened, refused: ReadonlyArray<Verdict>, purpose: Purpose): Findings {
+    const { comparison, store, verdicts } = opened
+    const { fence, isDropped, since } = this.rightToWrite(opened, purpose)
+    const { own, stored } = comparison
+    // The schema number is cached only if the first write has nothing to add to the store.
+    const isComplete = own !== undefined && this.historyAfterWrite(stored.history, own.number) === stored.history
+    // The readings of dropped schemas are not cached. Such a schema may come into use again, with migrations that
+    // change how its values are read.
+    const live = verdicts.filter(({ number }) => !stored.history.dropped.includes(number))
+    const readings = new Map(live.map(({ number, reading }) => [number, reading]))
+    const advice =
+      "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
+    const unused = comparison.unusedMigrations(verdicts)
+    // A *suspect* migration matches no stored schema, while old values are read without any. It is refused only in the
+    // deploy that brings a new Schema. Once that Schema is registered, the application is in use, and refusing to open
+    // would cause an outage.
+    const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
+    const mismatches = [
+      ...(stored.history.isDropping ? [beingDropped(this.name, stored.history)] : []),
+      ...(isDropped ? [wasDropped(this.name)] : []),
+      ...this.ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
+      ...refused.map(({ mismatch }) => mismatch!),
+      ...refusedUnused.map(({ report }) => mismatchOf(this.name, `${report}Nothing was read or written. ${advice}`))
+    ]
+    return {
+      store,
+      schemas: {
+        number: isComplete ? own.number : undefined,
+        readings,
+        since,
+        fence,
+        purpose
+      },
+      comparison,
+      unrecorded: comparison.unrecorded(verdicts),
+      mismatches,
+      lackingMigrations: Effect.map(
+        Effect.filter(verdicts, ({ lacksMigration, number }) =>
+          lacksMigration === undefined ? Effect.succeed(false) : this.hasValueOf(comparison, number)
+        ),
+        (found) => found.map(({ lacksMigration }) => lacksMigration!)
+      ),
+      warnings: verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
+      unusedMigrations: unused.filter((each) => !refusedUnused.includes(each)).map(({ report }) => report + advice)
+    }
+  }
+
+  private ambiguousMigrations(): ReadonlyArray<string> {
+    return this.migrations.flatMap(({ shape }, i) => {
+      const from = `${this.label} has a migration from ${describe(shape)}`
+      if (isSame(shape, this.description.value!)) {
+        return [
+          `${from}, which is also its current Schema. The store could not tell old values from new ones. Nothing was read or written. To correct stored values, update each entry instead. Otherwise rename the field whose meaning changes. If the Schema has no fields, add \`.annotate({ storedVersion: ${versionOf(shape) + 1} })\` to it`
+        ]
+      }
+      const isSecond = this.migrations.slice(0, i).some((other) => isSame(other.shape, shape))
+      return isSecond ? [`${from} twice, and only one could run. Nothing was read or written. Join the two`] : []
+    })
+  }
+
+  // Writing ----------------------------------------------------------------------------------------------------------
+
+  /**
+   * Returns the history as it must be once this process has written: with its migrations, and with its schema not
+   * fenced off, retired or dropped. Returns the same object if nothing changes.
+   */
+  private historyAfterWrite(history: Records.History, number: number): Records.History {
+    const added = this.migrations
+      .filter(({ isBack }) => isBack !== true)
+      .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
+      .map(({ shape }) => ({ from: shape, to: number }))
+    const unused = [...history.retired, ...history.dropped, ...history.retiring.map((each) => each.number)]
+    const isInUse = !unused.includes(number) && !isFenced(history, number)
+    if (added.length === 0 && isInUse) return history
+    return {
+      ...history,
+      migrations: [...history.migrations, ...added],
+      fenced: lifted(history, [number]),
+      retired: history.retired.filter((each) => each !== number),
+      retiring: history.retiring.filter((each) => each.number !== number),
+      dropped: history.dropped.filter((each) => each !== number)
+    }
+  }
+
+  /**
+   * Returns the schema number for new values. Registers the schema and its migrations if they are not stored yet. Two
+   * concurrent first writes under one schema conflict, but later writes don't.
+   */
+  register(tx: TxView, schemas: KnownSchemas): number {
+    const { registered } = schemas
+    // This attempt has registered the schema before. But that operation may have been undone, so the cell is checked.
+    if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
+    const comparison = this.compare(tx)
+    const { history, records } = comparison.stored
+    if (history.isDropping) throw beingDropped(this.name, history)
+    // Another process may have registered its schema since this one opened the collection, so the schemas are compared
+    // again. A mismatch that depends on values is ignored for a schema that the opening has accepted already.
+    for (const { dependsOnValues, mismatch, number } of this.verdicts(comparison, schemas.purpose))
+      if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
+    const { own } = comparison
+    const { number } = own ?? (schemas.registered = this.addRecord(tx, records))
+    const next = this.historyAfterWrite(history, number)
+    // After a drop the history is always written, because other processes watch it for the first schema
+    // (`firstSchema`).
+    if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
+    if (own !== undefined && this.isCommitted(tx, own.key) && !isOlderThan(tx, schemas)) {
+      schemas.number = number
+      schemas.registered = undefined
+      schemas.fence.firstSchema = undefined
+    }
+    return number
+  }
+
+  /**
+   * Whether the stored schemas forbid this Schema, whichever values the collection has. That is so if it can't read one
+   * of them, or `migrate` has fenced it off. Returns false if the collection is stored as another kind.
+   */
+  isKeptOut(tx: TxView): boolean {
+    const comparison = this.compare(tx)
+    if (this.isAdopted || comparison.stored.history.isDropping || !comparison.isSameKind) return false
+    const verdicts = comparison.stored.records.map((record) => this.verdictOn(comparison, record))
+    const { fence } = comparison
+    if (fence !== undefined && fence.isLifted !== true && !isSuccessor(comparison, verdicts, true)) return true
+    return verdicts.some(({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true)
+  }
+
+  /** Marks all stored schemas as dropped, and registers this one. Returns the revision that begins. */
+  replaceSchemas(tx: TxView): number {
+    const { records } = this.readStored(tx)
+    const droppedIn = raiseRevision(tx, this.name)
+    const own = records.find(({ text }) => text === this.text)?.number
+    const dropped = records.map(({ number }) => number).filter((number) => number !== own)
+    if (own === undefined) this.addRecord(tx, records)
+    this.writeHistory(tx, { ...Records.noHistory, droppedIn, dropped })
+    return droppedIn
+  }
+
+  private addRecord(tx: TxView, records: ReadonlyArray<Records.SchemaRecord>) {
+    const number = (records.at(-1)?.number ?? 0) + 1
+    if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
+    const key = Records.recordKey(this.name, number, this.part)
+    const value = Records.jsonValue(this.text)
+    tx.set(key, value)
+    return { tx, key, value, number }
+  }
+
+  /**
+   * Whether the schema's cell and the history are committed. If they are only writes of this transaction, a failure
+   * would remove them. The schema's number must not be cached then.
+   */
+  private isCommitted(tx: TxView, recordKey: Key): boolean {
+    // The result is not needed. If a pending commit of this process writes the history, `versionOf` waits for its
+    // outcome.
+    tx.versionOf(this.historyKey)
+    return tx.versionOf(recordKey) > 0 && !tx.determines(this.historyKey)
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
+  /**
+   * Checks the schema number of a value that was read earlier, at `version`. A restore since then may have given that
+   * number to another schema, and the value would be decoded wrongly. Throws `StoreError` (`Undecodable`) in that case.
+   * Reads nothing unless the store has begun a new epoch since.
+   */
+  checkSchemaOf(tx: TxView, value: Value, key: Key, version: Version): void {
+    if (epochOf(version) >= tx.epoch) return
+    const number = schemaNumberOf(value.bytes)
+    if (number === 0) return
+    const registered = tx.versionOf(Records.recordKey(this.name, number, this.part))
+    if (registered === 0 || registered > version) throw fromBeforeRestore(key)
+  }
+
+  /**
+   * Returns how to read the values of a schema number. If that schema was registered after this process opened the
+   * collection, reads the schemas from the store again.
+   */
+  reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
+    if (schemas.readings.has(number)) return schemas.readings.get(number)
+    const comparison = this.compare(tx)
+    const { history, records } = comparison.stored
+    const record = records.find((each) => each.number === number)
+    if (record === undefined) throw missingSchema(this.name, number)
+    // This process's own schema has been dropped or retired since it was registered. Forgetting its number makes the
+    // next write register it again.
+    if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
+    const verdict = this.verdictOn(comparison, record)
+    const { mismatch, reading } = verdict
+    if (mismatch !== undefined) throw mismatch
+    // The reading is not cached if the schema is uncommitted or dropped, or if this attempt's snapshot is outdated.
+    if (tx.versionOf(record.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
+    // These values need a migration that the store has not recorded yet. Only an opening records it, so the transaction
+    // opens the collection again.
+    if (comparison.unrecorded([verdict]).isInvisible && this.options.mustMigrateFirst !== true)
+      reopen(tx, schemas.fence)
+    schemas.readings.set(number, reading)
+    return reading
+  }
+}
+
+/**
+ * Whether an attempt reads a state from before the last drop or migration that the opening has seen. What it finds of
+ * the schemas is then outdated, and must not be cached for other transactions.
+ */
+const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version < (fence.cell?.version ?? 0)
+
+/** Whether a collection was dropped, and no new collection of that name has been written since. */
+const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
+  records.length > 0 && records.length === history.dropped.length
+
+const beingDropped = (name: string, { isReset }: Records.History): StoreError => {
+  const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
+  return isReset === true
+    ? unavailable(message, { code: "Resetting" })
+    : schemaMismatch(message, { collection: name, code: "Dropped" })
+}
+
+const cannotRecord = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Collection ${JSON.stringify(name)} has a new migration, and its old values also fit the new Schema. The store must record that, or a later release could read them unconverted. ` +
+      "This user may only read. Nothing was read or written. Use the collection once with this release, as a user who may write to it"
+  )
+
+const fromBeforeRestore = (key: Key): StoreError =>
+  undecodable(
+    `This value of ${formatEntry(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
+    { key: format(key) }
+  )
+
+const missingSchema = (name: string, number: number): StoreError =>
+  corrupt(
+    `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
+    { key: format(Records.recordKey(name, number)) }
+  )
+
+const tooManySchemas = (name: string, actual: number): StoreError =>
+  limitExceeded(
+    `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
+    { limit: "schemasPerCollection", max: maxSchemaNumber, actual }
+  )

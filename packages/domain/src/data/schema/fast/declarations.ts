@@ -1,0 +1,117 @@
+/**
+ * The fast codec for dates, options and classes. `Part.ts` defines its terms.
+ *
+ * Readers share a decoded value only if it is frozen. But a date can't be frozen, and Effect's types keep caches in
+ * their fields. So for these types, each reader gets an object of its own.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import type * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaParser from "effect/SchemaParser"
+import { isClass } from "../../../core/values/Shape.ts"
+import { typeIdOf } from "../keyParts.ts"
+import { decline } from "./decline.ts"
+import { makePart, parseOptions, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
+
+/**
+ * Returns the layout that a declared type has without a transformation. Declines all but dates, options and classes.
+ */
+export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" | "struct" => {
+  const id = typeIdOf(ast)
+  if (id === "effect/schema/Date" || id === "effect/schema/DateTimeUtc") return "date"
+  return id === "effect/schema/Option" ? "option" : isClass(ast) ? "struct" : decline()
+}
+
+/** Returns the part of a declared type without a transformation. The part does not run the node's checks. */
+export const declaredPart = (ast: SchemaAST.Declaration, partOf: PartOf): Part => {
+  const layout = declaredLayoutOf(ast)
+  if (layout === "option") return optionPart(partOf(ast.typeParameters[0]!, "alone"))
+  if (layout === "struct") return decline()
+  return typeIdOf(ast) === "effect/schema/Date"
+    ? datePart(
+        (input) => (input instanceof Date ? input.getTime() : decline()),
+        (millis) => new Date(millis)
+      )
+    : datePart(
+        (input) => (DateTime.isDateTime(input) && DateTime.isUtc(input) ? input.epochMilliseconds : decline()),
+        DateTime.makeUnsafe
+      )
+}
+
+const validDate = (millis: number): Date => {
+  const date = new Date(millis)
+  return date.getTime() === millis ? date : decline()
+}
+
+/**
+ * Makes the part for `Date` or `DateTime.Utc`. The cached form of both is a `Date`, and not milliseconds, so that a
+ * union can tell it from a number.
+ */
+const datePart = (millisOf: (input: unknown) => number, make: (millis: number) => unknown): Part =>
+  makePart("date", {
+    copy: (input) => validDate(millisOf(input)),
+    write: (writer, date: Date) => {
+      writer.int32(date.getTime())
+      writer.int32(Math.floor(date.getTime() / 2 ** 32))
+    },
+    read: (reader) => validDate((reader.int32() >>> 0) + reader.int32() * 2 ** 32),
+    handOut: (date: Date) => make(date.getTime())
+  })
+
+const optionPart = (part: Part): Part =>
+  makePart("option", {
+    copy: (input) => (Option.isOption(input) ? Option.map(input, part.copy) : decline()),
+    write: (writer, option: Option.Option<unknown>) => {
+      writer.byte(Number(Option.isSome(option)))
+      if (Option.isSome(option)) part.write(writer, option.value)
+    },
+    read: (reader, end) => {
+      const isSome = reader.byte()
+      return isSome === 0 ? Option.none() : isSome === 1 ? Option.some(readUpTo(reader, end, part)) : decline()
+    },
+    handOut: (option: Option.Option<unknown>) => Option.map(option, part.handOut ?? ((shared) => shared))
+  })
+
+/**
+ * Returns the part of a class, or of a date or an option that is stored as something else, such as `DateFromString`.
+ * Its cached form is that of the encoded side, so the transformation and the node's checks run for each reader.
+ */
+export const transformedPart = (ast: SchemaAST.Declaration, position: Position, partOf: PartOf): Part => {
+  const [{ to, transformation }, ...further] = ast.encoding!
+  if (further.length > 0 || transformation._tag !== "Transformation") return decline()
+  // `parse` below would also run the transformations inside an option, so an option that has any is declined.
+  if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some((each) => SchemaAST.toType(each) !== each))
+    decline()
+  const part = partOf(to, position)
+  const parse = SchemaParser.decodeUnknownSync(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)))
+  const [decode, encode] = [functionOf(transformation.decode), functionOf(transformation.encode)]
+  const { copy, handOut } = part
+  return {
+    ...part,
+    copy: (input) => copy(encode(parse(input))),
+    handOut: (cached) => parse(decode(handOut === undefined ? cached : handOut(cached)))
+  }
+}
+
+/** Returns one direction of a transformation. The function declines if the transformation fails or would suspend. */
+export const functionOf = (
+  getter: SchemaGetter.Getter<any, any, any>,
+  options = parseOptions
+): ((value: unknown) => unknown) => {
+  switch (getter._tag) {
+    case "Passthrough":
+      return (value) => value
+    case "Transform":
+      return (value) => getter.transform(value)
+    case "TransformEffect":
+      return (value) => {
+        const effect = getter.transform(value, options)
+        return Exit.isExit(effect) && Exit.isSuccess(effect) ? effect.value : decline()
+      }
+    default:
+      return decline()
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * The fast codec for strings, numbers, booleans, bigints, `null`, `undefined` and literals. `Part.ts` defines its
+ * terms.
+ */
+import type * as SchemaAST from "effect/SchemaAST"
+import { fixedWidthOf } from "../../../core/values/Shape.ts"
+import { decline } from "./decline.ts"
+import { makePart, type Part } from "./Part.ts"
+
+const onlyValue = (layout: "null" | "undefined", value: null | undefined): Part =>
+  makePart(layout, { copy: (input) => (input === value ? input : decline()), write: () => {}, read: () => value })
+
+/** Zigzag, in a varint of any length. */
+const writeBigint: Part["write"] = (writer, n: bigint) => {
+  let rest = n < 0n ? -2n * n - 1n : 2n * n
+  for (; rest >= 0x80n; rest >>= 7n) writer.byte(Number(rest & 0x7fn) | 0x80)
+  writer.byte(Number(rest))
+}
+
+const readBigint: Part["read"] = (reader) => {
+  let n = 0n
+  for (let shift = 0n, byte = 0x80; byte >= 0x80; shift += 7n) n |= BigInt((byte = reader.byte()) & 0x7f) << shift
+  return n % 2n === 0n ? n / 2n : -(n + 1n) / 2n
+}
+
+const copyNumber: Part["copy"] = (input) => (typeof input === "number" ? input : decline())
+
+/** The parts of all values of a type, by the name of the type. */
+const ofType: Readonly<Record<string, Part | undefined>> = {
+  string: makePart("string", {
+    copy: (input) => (typeof input === "string" ? input : decline()),
+    write: (writer, text) => writer.string(text),
+    read: (reader, end) => reader.string(end)
+  }),
+  number: makePart("number", {
+    copy: copyNumber,
+    write: (writer, n) => writer.number(n),
+    read: (reader, end) => reader.number(end)
+  }),
+  int: makePart("int", {
+    copy: copyNumber,
+    write: (writer, n) => writer.integer(n),
+    read: (reader) => reader.integer()
+  }),
+  boolean: makePart("boolean", {
+    copy: (input) => (typeof input === "boolean" ? input : decline()),
+    write: (writer, is) => writer.byte(Number(is)),
+    read: (reader) => [false, true][reader.byte()] ?? decline()
+  }),
+  bigint: makePart("bigint", {
+    copy: (input) => (typeof input === "bigint" ? input : decline()),
+    write: writeBigint,
+    read: readBigint
+  }),
+  null: onlyValue("null", null),
+  undefined: onlyValue("undefined", undefined)
+}
+
+/** `SchemaBinary` has a separate layout for numbers that a check guarantees to be integers. */
+const isInteger = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): boolean =>
+  checks.some(
+    (check) =>
+      check.annotations?.representation?.id === "effect/schema/isInt" ||
+      (check._tag === "FilterGroup" && isInteger(check.checks))
+  )
+
+/** Returns the part of a node without other nodes in it. The part does not run the node's checks. */
+export const primitivePart = (ast: SchemaAST.AST): Part => {
+  if (fixedWidthOf(ast) !== undefined) return decline()
+  if (ast._tag === "Literal") return literalsPart([ast.literal])
+  return ofType[ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase()] ?? decline()
+}
+
+/** Returns the part of some literals of one type. */
+export const literalsPart = (literals: ReadonlyArray<SchemaAST.LiteralValue>): Part => {
+  const part = ofType[typeof literals[0]]!
+  // The cached form is the Schema's own string, so that a million values don't hold a million copies.
+  const known = new Map<unknown, unknown>(literals.map((literal) => [literal, literal]))
+  const copy = (input: unknown) => {
+    const literal = known.get(input)
+    return literal !== undefined && Object.is(literal, input) ? literal : decline()
+  }
+  return { ...part, isLiteral: true, copy, validate: copy }
+}

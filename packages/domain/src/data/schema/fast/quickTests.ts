@@ -1,0 +1,41 @@
+/** Validates primitives and keys without Effect's parser, which takes four times as long. */
+import * as SchemaAST from "effect/SchemaAST"
+import { fixedWidthOf } from "../../../core/values/Shape.ts"
+import { checksOf } from "./Part.ts"
+
+const types: Partial<Record<SchemaAST.AST["_tag"], string>> = { String: "string", Number: "number", Boolean: "boolean" }
+
+/**
+ * Returns a test for a string, a number, a boolean or a literal, or `undefined` for other Schemas. After `false`, ask
+ * the Schema.
+ */
+export const quickTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) | undefined => {
+  if (ast.encoding !== undefined || fixedWidthOf(ast) !== undefined) return undefined
+  const [type, passes] = [types[ast._tag], checksOf(ast)]
+  if (ast._tag === "Literal" && passes === undefined) return (input) => Object.is(input, ast.literal)
+  if (type === undefined) return undefined
+  return (input) => {
+    try {
+      return typeof input === type && (passes === undefined || passes(input))
+    } catch {
+      return false
+    }
+  }
+}
+
+/**
+ * Returns an encoder for keys whose Schema has a quick test, or is a tuple of such Schemas. It returns the encoded form
+ * of a valid key. After `undefined`, ask the Schema.
+ */
+export const quickKeyOf = (ast: SchemaAST.AST): ((input: unknown) => unknown) | undefined => {
+  const isValid = quickTestOf(ast)
+  if (isValid !== undefined) return (input) => (isValid(input) ? input : undefined)
+  if (ast._tag !== "Arrays" || ast.rest.length > 0 || ast.elements.some(SchemaAST.isOptional)) return undefined
+  const tests = ast.elements.map(quickTestOf)
+  if (tests.includes(undefined) || (ast.checks ?? ast.encodingChecks ?? ast.encoding) !== undefined) return undefined
+  return (input) => {
+    if (!Array.isArray(input) || input.length !== tests.length) return undefined
+    const parts: ReadonlyArray<unknown> = [...input]
+    return tests.every((test, i) => test!(parts[i])) ? parts : undefined
+  }
+}

@@ -1,0 +1,266 @@
+/**
+ * The fast codec for a struct: on its own, as a member of a union, or as a row of an array. `Part.ts` defines its
+ * terms.
+ */
+import { hash32 } from "effect/encoding/Fnv1a"
+import * as SchemaAST from "effect/SchemaAST"
+import { fieldIdKey } from "../../../core/values/Shape.ts"
+import { PayloadKind } from "./numbers.ts"
+import { decline } from "./decline.ts"
+import { isSharedByRows, makePart, type Part, type PartOf, type Position, readSized, readUpTo } from "./Part.ts"
+import type { Reader } from "./Reader.ts"
+import { varintOf, type Writer } from "./Writer.ts"
+
+type Struct = Record<string, unknown>
+
+interface Field {
+  readonly name: string
+  /** Its position in the Schema. */
+  readonly index: number
+  readonly id: number
+  /** What precedes its value: the id in a row, and otherwise `8 * id`, to which the `PayloadKind` is added. */
+  readonly prefix: ReadonlyArray<number>
+  /**
+   * 0 for a required field, and a power of two of its own for an optional one. The sum of these bits for the fields
+   * that a value has is its *mask*.
+   */
+  readonly bit: number
+  readonly part: Part
+}
+
+/** Most optional fields of a struct. With more, a mask would not be a safe integer. */
+const maxOptionalFields = 52
+
+/**
+ * In an array, a struct with more fields than this always lists their ids, and never refers to an earlier row
+ * (`asRow`).
+ */
+const maxShortRowFields = 30
+
+/** Most combinations of optional fields for which a struct keeps a template (`makerOf`). */
+const maxTemplates = 256
+
+/** Stands for an optional field that is not there. A field that is there may be `undefined`. */
+const absent: unique symbol = Symbol("absent")
+
+const fieldOf = (struct: Struct, name: string): unknown => {
+  const value = struct[name]
+  return value !== undefined || name in struct ? value : absent
+}
+
+/** Returns the *tags* of a struct: the required fields that have a single literal. They name a member of a union. */
+export const tagsOf = (ast: SchemaAST.AST): ReadonlyMap<PropertyKey, SchemaAST.LiteralValue> => {
+  const encoded = SchemaAST.toEncoded(ast)
+  const fields = encoded._tag === "Objects" ? encoded.propertySignatures : []
+  return new Map(
+    fields.flatMap(({ name, type }) =>
+      type._tag === "Literal" && !SchemaAST.isOptional(type) ? [[name, type.literal]] : []
+    )
+  )
+}
+
+export const structPart = (ast: SchemaAST.Objects, position: Position, partOf: PartOf): Part => {
+  const fields = fieldsOf(ast, position === "element", partOf)
+  const unshared = fields.filter(({ part }) => part.handOut !== undefined)
+  const isShared = unshared.length === 0 && ast.propertySignatures.every(({ type }) => !type.context?.isMutable)
+  const make = makerOf(fields, isShared)
+  const handOut = (cached: Struct) => {
+    const own = { ...cached }
+    for (const { name, part } of unshared) {
+      const value = fieldOf(cached, name)
+      if (value !== absent) own[name] = part.handOut!(value)
+    }
+    return own
+  }
+  const { read, write } =
+    position === "element"
+      ? asRow(fields, make)
+      : asTaggedFields(fields, make, position === "member" ? tagsOf(ast) : new Map())
+  const copy = (input: unknown) => make(copyFields(fields, input))
+  return makePart("struct", { copy, write, read, handOut: isShared ? undefined : handOut })
+}
+
+const fieldsOf = (ast: SchemaAST.Objects, isRow: boolean, partOf: PartOf): ReadonlyArray<Field> => {
+  // A struct without fields accepts all values but `null` and `undefined`.
+  if (ast.indexSignatures.length > 0 || ast.propertySignatures.length === 0) return decline()
+  let optionalFields = 0
+  return ast.propertySignatures.map(({ name, type }, index) => {
+    // Every object inherits these names, so an absent field can't be recognised.
+    if (typeof name !== "string" || name in Object.prototype || name === "__proto__") return decline()
+    const { annotations, isOptional = false } = SchemaAST.toEncoded(type).context ?? {}
+    if (isOptional !== SchemaAST.isOptional(type) || (isOptional && optionalFields === maxOptionalFields)) decline()
+    const id = (annotations?.[fieldIdKey] as number | undefined) ?? hash32(name)
+    const bit = isOptional ? 2 ** optionalFields++ : 0
+    const part = partOf(type, isRow ? "rowField" : "alone")
+    return { name, index, id, prefix: varintOf(isRow ? id : 8 * id), bit, part }
+  })
+}
+
+/** Makes the cached form of a struct from the values of its fields, in the order of the Schema. */
+type Maker = (values: ReadonlyArray<unknown>) => Struct
+
+/**
+ * V8 turns an object into a slow dictionary if it gets many fields one by one. An object made by `JSON.parse` has room
+ * for exactly its fields, and so have its copies. So structs are made by copying such an object, a *template*. There is
+ * one for each combination of optional fields.
+ */
+const makerOf = (fields: ReadonlyArray<Field>, isFrozen: boolean): Maker => {
+  const optional = fields.filter(({ bit }) => bit !== 0)
+  const templateWith = (present: ReadonlyArray<Field>) =>
+    JSON.parse(`{${present.map(({ name }) => `${JSON.stringify(name)}:null`).join()}}`) as Struct
+  const ofRequired = templateWith(fields.filter(({ bit }) => bit === 0))
+  const templates = new Map<number, Struct>()
+  const templateOf = (values: ReadonlyArray<unknown>): Struct => {
+    let mask = 0
+    for (const { bit, index } of optional) if (values[index] !== absent) mask += bit
+    const known = mask === 0 ? ofRequired : templates.get(mask)
+    if (known !== undefined) return known
+    const template = templateWith(fields.filter(({ index }) => values[index] !== absent))
+    if (templates.size < maxTemplates) templates.set(mask, template)
+    return template
+  }
+  return (values) => {
+    const struct = { ...templateOf(values) }
+    for (let i = 0; i < fields.length; i++) if (values[i] !== absent) struct[fields[i]!.name] = values[i]
+    return isFrozen ? Object.freeze(struct) : struct
+  }
+}
+
+const absentIfOptional = ({ bit }: Field): unknown => (bit === 0 ? decline() : absent)
+
+const copyFields = (fields: ReadonlyArray<Field>, input: unknown): ReadonlyArray<unknown> => {
+  if (typeof input !== "object" || input === null || Array.isArray(input)) return decline()
+  const mayInherit = Object.getPrototypeOf(input) !== Object.prototype
+  return fields.map((field) => {
+    const value = fieldOf(input as Struct, field.name)
+    if (value === absent) return absentIfOptional(field)
+    // Whether Effect accepts an inherited field depends on the rest of the Schema. So that case is declined.
+    return mayInherit && !Object.hasOwn(input, field.name) ? decline() : field.part.copy(value)
+  })
+}
+
+const inOrderOfIds = (fields: ReadonlyArray<Field>) => fields.toSorted((a, b) => a.id - b.id)
+
+/**
+ * Writes and reads a struct that is not a row of an array. Each field is preceded by a varint with its id and its
+ * `PayloadKind`. The fields in `omitted` are the tags of a union's member. Their values are known, and are not stored.
+ */
+const asTaggedFields = (
+  fields: ReadonlyArray<Field>,
+  make: Maker,
+  omitted: ReadonlyMap<PropertyKey, unknown>
+): Pick<Part, "write" | "read"> => {
+  const stored = inOrderOfIds(fields).filter(({ name }) => !omitted.has(name))
+  const known = fields.map(({ name }) => omitted.get(name))
+  return {
+    write: (writer, struct: Struct) => {
+      for (const { name, part, prefix } of stored) {
+        const value = fieldOf(struct, name)
+        if (value === absent) continue
+        const tagAt = writer.at
+        writer.append(prefix)
+        const kind = writePayload(writer, part, value)
+        writer.bytes[tagAt] = prefix[0]! | kind
+      }
+    },
+    read: (reader, end) => {
+      const values = known.slice()
+      for (const field of stored) {
+        const kind = reader.skipIfNext(field.prefix, end, 7)
+        values[field.index] = kind < 0 ? absentIfOptional(field) : readPayload(reader, field.part, kind)
+      }
+      return make(values)
+    }
+  }
+}
+
+/**
+ * Writes the value of a field, and returns its `PayloadKind`. A boolean needs no bytes, because the kind says it all.
+ */
+const writePayload = (writer: Writer, part: Part, value: unknown): number => {
+  if (part.layout === "boolean") return value === true ? PayloadKind.true : PayloadKind.false
+  if (part.layout === "number") return writer.number(value as number)
+  if (part.layout === "int") {
+    writer.integer(value as number)
+    return PayloadKind.varint
+  }
+  const mark = writer.beginSized()
+  part.write(writer, value)
+  writer.endSized(mark)
+  return PayloadKind.sized
+}
+
+const readPayload = (reader: Reader, part: Part, kind: number): unknown => {
+  switch (part.layout) {
+    case "boolean":
+      return part.validate(kind === PayloadKind.true || (kind !== PayloadKind.false && decline()))
+    case "int":
+      return part.validate(kind === PayloadKind.varint ? reader.integer() : decline())
+    case "number":
+      return part.validate(readNumber(reader, kind))
+    default:
+      return kind === PayloadKind.sized ? readSized(reader, part) : decline()
+  }
+}
+
+const readNumber = (reader: Reader, kind: number): number => {
+  if (kind === PayloadKind.varint) return reader.integer()
+  if (kind === PayloadKind.float64) return reader.float64()
+  return kind === PayloadKind.decimal ? reader.integer() / reader.divisor() : decline()
+}
+
+/**
+ * Writes and reads a struct that is a row of an array. A row begins with 0, and then lists the id before each field. Or
+ * it begins with a number that refers to an earlier row with the same fields, and leaves out the ids. `table` remembers
+ * the masks of those earlier rows.
+ */
+const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | "read"> => {
+  const stored = inOrderOfIds(fields)
+  const optional = fields.filter(({ bit }) => bit !== 0)
+  const isShort = fields.length <= maxShortRowFields
+  const unknown: ReadonlyArray<unknown> = fields.map(() => absent)
+  return {
+    write: (writer, row: Struct, table) => {
+      let mask = 0
+      for (const { bit, name } of optional) if (fieldOf(row, name) !== absent) mask += bit
+      const earlier = isShort ? table!.findOrAdd(mask) + 1 : 0
+      writer.varint(earlier)
+      for (const { index, name, part, prefix } of stored) {
+        const value = fieldOf(row, name)
+        if (value === absent) continue
+        if (earlier === 0) writer.append(prefix)
+        if (isSharedByRows(part)) table!.ofField(index).writeString(writer, value as string)
+        else {
+          const mark = writer.beginSized()
+          part.write(writer, value, part.layout === "array" ? table!.ofField(index) : undefined)
+          // In a row, sizes are stored doubled, because an odd number refers to an earlier string.
+          writer.endSized(mark, 2)
+        }
+      }
+    },
+    read: (reader, end, table) => {
+      const earlier = reader.varint()
+      const earlierMask = earlier === 0 ? 0 : ((table!.values[earlier - 1] as number | undefined) ?? decline())
+      const values = unknown.slice()
+      let mask = 0
+      for (const field of stored) {
+        const { bit, index, part, prefix } = field
+        if (earlier === 0 ? reader.skipIfNext(prefix, end, 0) < 0 : (earlierMask & bit) !== bit) {
+          values[index] = absentIfOptional(field)
+          continue
+        }
+        mask += bit
+        values[index] = isSharedByRows(part)
+          ? part.validate(table!.ofField(index).readString(reader))
+          : readUpTo(
+              reader,
+              reader.endOf(reader.varint() / 2),
+              part,
+              part.layout === "array" ? table!.ofField(index) : undefined
+            )
+      }
+      if (earlier === 0 && isShort) table!.values.push(mask)
+      return make(values)
+    }
+  }
+}

@@ -1,0 +1,370 @@
+/**
+ * Converts values to JSON and back without changing them. Use it wherever a value passes through JSON.
+ *
+ * `Schema.toCodecJson` writes bigints, bytes and dates as strings, and `undefined` as `null`. In a union, the first
+ * member that fits then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that would
+ * be ambiguous. There it adds a mark that names the member: `{"$weft":"bigint","value":"7"}`.
+ *
+ * It does so by rewriting the Schema. Effect still validates, converts and words the errors.
+ */
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as Secrets from "../../../core/values/Secrets.ts"
+import { changed, copy, mapOrSame } from "../astCopies.ts"
+import { secretsOf } from "../redacted.ts"
+import { type Form, formsOf, isMistakenFor, markForm, markKey } from "./forms.ts"
+import { isPlain, unknownFromJson } from "./unknownJson.ts"
+import { zonedJson } from "./zonedJson.ts"
+
+type AST = SchemaAST.AST
+
+/** A Schema with the type and the services of `S`, which encodes to JSON. */
+export type JsonCodec<S extends Schema.Constraint> = Schema.Codec<
+  S["Type"],
+  Schema.Json,
+  S["DecodingServices"],
+  S["EncodingServices"]
+>
+
+/**
+ * Returns the JSON codec of a Schema. What it encodes survives `JSON.stringify`, and decodes to an equal value.
+ * Encoding fails with `SchemaError` for a value that has no JSON, such as a function where the Schema is `Unknown`.
+ */
+export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forText)
+
+/**
+ * Like `of`, for JSON that is stored without its Schema. It also marks bigints, dates and the like outside of unions.
+ * So the JSON keeps its meaning when the Schema gains a member. JSON with secrets gets a label that says where they
+ * are, so that tools can hide them. Any Schema reads it with and without that label.
+ */
+export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => {
+  const secretsIn = secretsOf(schema)
+  const label = SchemaTransformation.transform<Schema.Json, Schema.Json>({
+    decode: Secrets.unlabelled,
+    encode: (json) => Secrets.labelled(json, secretsIn(json))
+  })
+  return Schema.make(SchemaAST.decodeTo(Schema.Unknown.ast, codecOf(schema, forStorage).ast, label))
+}
+
+/**
+ * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever
+ * process reads it. This reads it in UTC, as `DateTime` does.
+ */
+export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
+
+/**
+ * Returns a Schema for RPCs that is safe under any serialization, since the user chooses that. It encodes values to
+ * JSON even if the serialization is binary. `SchemaBinary` of Effect 4.2.2 sends no types, so a peer with another
+ * Schema would misread its bytes without an error.
+ */
+export const unambiguous = <S extends Schema.Constraint>(
+  schema: S
+): Schema.Codec<S["Type"], unknown, S["DecodingServices"], S["EncodingServices"]> =>
+  Schema.make(opaque(forText.rewrite(schema.ast)))
+
+const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): JsonCodec<S> =>
+  Schema.toCodecJson(Schema.make<Schema.Codec<S["Type"], unknown>>(rewriter.rewrite(schema.ast)))
+
+/** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
+class Rewriter {
+  private readonly purpose: "text" | "storage" | "sql"
+  private readonly done = new WeakMap<AST, AST>()
+
+  constructor(purpose: "text" | "storage" | "sql") {
+    this.purpose = purpose
+  }
+
+  readonly rewrite = (ast: AST): AST => {
+    const rewritten = this.done.get(ast) ?? this.node(ast)
+    this.done.set(ast, rewritten)
+    return rewritten
+  }
+
+  private node(ast: AST): AST {
+    const date = this.purpose === "sql" && idOf(ast) === "Date" ? dateInUtc(ast) : undefined
+    if (date !== undefined) return date
+    if (ast.encoding !== undefined) {
+      const last = ast.encoding.at(-1)!
+      const link = this.link(last)
+      return link === last ? ast : copy(ast, { encoding: [...ast.encoding.slice(0, -1), link] })
+    }
+    if (isUntyped(ast)) return encodedAs(ast, Schema.Json.ast, unknownFromJson)
+    if (this.purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
+    switch (ast._tag) {
+      case "Number":
+        return encodedAs(ast, NumberJson.ast, numberFromJson)
+      case "Objects":
+        return changed(ast, {
+          propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.typeOf(field))),
+          indexSignatures: mapOrSame(ast.indexSignatures, (entry) => changed(entry, this.typeOf(entry)))
+        })
+      case "Arrays":
+        return changed(ast, {
+          elements: mapOrSame(ast.elements, this.rewrite),
+          rest: mapOrSame(ast.rest, this.rewrite)
+        })
+      case "Union":
+        return this.union(ast)
+      case "Suspend":
+        return new SchemaAST.Suspend(
+          () => this.rewrite(ast.thunk()),
+          ast.annotations,
+          ast.checks,
+          undefined,
+          ast.context
+        )
+      case "Declaration":
+        return this.declaration(ast)
+      default:
+        return ast
+    }
+  }
+
+  private typeOf({ type }: { readonly type: AST }) {
+    return { type: this.rewrite(type) }
+  }
+
+  private link(link: SchemaAST.Link): SchemaAST.Link {
+    return changed(link, { to: this.rewrite(link.to) })
+  }
+
+  private declaration(ast: SchemaAST.Declaration): AST {
+    if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
+      return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
+    }
+    // A declared type of the user's own may encode to a union, which may need marks. So its encoded side is rewritten,
+    // too.
+    const linkOf = ast.annotations?.["toCodecJson"] ?? ast.annotations?.["toCodec"]
+    const link: SchemaAST.Link | undefined = typeof linkOf === "function" ? linkOf([]) : undefined
+    return link === undefined ? ast : copy(ast, { encoding: [this.link(link)] })
+  }
+
+  private union(ast: SchemaAST.Union): AST {
+    const given = membersOf(ast, new Set())
+    const hasStrings = given.some((member) => !isNumber(member) && formsOf(member).some(isString))
+    // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
+    // a member of their own, which gets a mark.
+    const members = hasStrings ? given.flatMap(splitNumber) : given
+    const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isDisguised(member))
+    // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a mark. A
+    // *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
+    const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
+    if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
+    const names: Array<string> = []
+    const unambiguous = (member: AST): AST => {
+      if (!ambiguous.has(member)) return this.rewrite(member)
+      const name = nameOf(member)
+      const earlier = names.filter((each) => each === name).length
+      names.push(name)
+      return marked(
+        isDisguised(member) ? member : this.rewrite(member),
+        earlier === 0 ? name : `${name} ${earlier + 1}`
+      )
+    }
+    const types = members.map((member) => (greedy.has(member) ? exactly(unambiguous(member)) : unambiguous(member)))
+    return greedy.size > 0 || members.some(isUntyped) ? opaque(copy(ast, { types })) : copy(ast, { types })
+  }
+}
+
+/**
+ * Splits a number Schema into two: the numbers that JSON has, and NaN, the infinities and -0. Returns any other Schema
+ * unchanged.
+ */
+const splitNumber = (ast: AST): ReadonlyArray<AST> => {
+  if (!isNumber(ast)) return [ast]
+  const [ordinary, special] = [isOrdinary, isSpecial].map((check) =>
+    copy(ast, { checks: [check, ...(ast.checks ?? [])] })
+  )
+  return [ordinary!, encodedAs(special!, SpecialNumber.ast, numberFromJson)]
+}
+
+const forText = new Rewriter("text")
+const forStorage = new Rewriter("storage")
+const forSql = new Rewriter("sql")
+
+/**
+ * Makes a date read a timestamp without a zone as UTC. Returns `undefined` for a date that is not encoded as a string.
+ */
+const dateInUtc = (ast: AST): AST | undefined => {
+  const links = ast.encoding ?? Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast.encoding
+  if (links?.at(-1)?.to._tag !== "String") return undefined
+  const withZone = SchemaTransformation.transform<string, string>({
+    decode: (text) => text.replace(/^(\d{4}-\d\d-\d\d)[T ]([\d:.]+)$/, "$1T$2Z"),
+    encode: (text) => text
+  })
+  return copy(ast, { encoding: [...links, new SchemaAST.Link(inPlaceOf(ast, Schema.String.ast), withZone)] })
+}
+
+/**
+ * Returns the members of a union that need a mark. A member whose values are their own JSON never gets one. Any other
+ * member gets a mark if its JSON could be taken for that of a member without a mark.
+ */
+const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysMarked: (member: AST) => boolean): ReadonlySet<AST> => {
+  const ambiguous = new Set(members.filter(isAlwaysMarked))
+  const plain = members.filter(isNative).flatMap((member) => (isNumber(member) ? [] : formsOf(member)))
+  if (members.some(isNumber)) plain.push({ type: "number" })
+  const others = members.filter((member) => !isNative(member) && !ambiguous.has(member))
+  for (const member of others) {
+    const forms = formsOf(member)
+    const isAmbiguous = member.encoding?.[0].transformation === numberFromJson || overlap(forms, plain)
+    if (isAmbiguous) ambiguous.add(member)
+    else plain.push(...forms)
+  }
+  if (ambiguous.size === 0) return ambiguous
+  // Once the union has marks, the JSON of a record could be taken for a mark. Such a member needs a mark itself.
+  const looksMarked = (forms: ReadonlyArray<Form>) => overlap(forms, [markForm]) || overlap([markForm], forms)
+  return new Set([...ambiguous, ...others.filter((member) => looksMarked(formsOf(member)))])
+}
+
+/**
+ * Whether a member of a union may accept a value that is meant for a later member. A struct would then silently drop
+ * the fields that it does not know.
+ */
+const maySwallow = (member: AST, later: ReadonlyArray<AST>): boolean => {
+  if (!["Objects", "Arrays", "Suspend", "Declaration"].includes(member._tag) || isUntyped(member)) return false
+  const forms = formsOf(member).filter(({ type }) => type === "object" || type === "array" || type === "any")
+  const acceptsAnyObject = member._tag !== "Declaration" && overlap([{ type: "object" }], forms)
+  const mayBeObject = ({ _tag }: AST) => ["Declaration", "Suspend", "Union"].includes(_tag)
+  return later.some((other) => overlap(formsOf(other), forms) || (acceptsAnyObject && mayBeObject(other)))
+}
+
+/**
+ * Restricts a member of a union to the values that it keeps completely. A value with further fields then goes on to the
+ * later members.
+ */
+const exactly = (ast: AST): AST => {
+  const parse = Schema.decodeUnknownOption(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)), {
+    onExcessProperty: "error"
+  })
+  const isKept = (value: unknown): value is unknown => Option.isSome(parse(value)) && (!isStruct(ast) || isPlain(value))
+  return encodedAs(
+    Schema.declare(isKept, { expected: "a value without unknown fields" }).ast,
+    ast,
+    SchemaTransformation.passthrough()
+  )
+}
+
+/**
+ * Hides the members of a union, so that its encoded side is just JSON. Containers such as `Option` convert the encoded
+ * side a second time. If they saw the members, they would choose one again, perhaps another.
+ */
+const opaque = (union: AST): AST => {
+  const json = Schema.toCodecJson(Schema.make<Schema.Top>(union)).ast
+  return SchemaAST.decodeTo(inPlaceOf(union, Schema.Json.ast), json, SchemaTransformation.passthrough())
+}
+
+const overlap = (written: ReadonlyArray<Form>, read: ReadonlyArray<Form>): boolean =>
+  written.some((form) => read.some((other) => isMistakenFor(form, other)))
+
+/** The members of a union, also those of the unions in it. */
+const membersOf = (union: SchemaAST.Union, seen: Set<AST>): ReadonlyArray<AST> =>
+  union.types.flatMap((member) => {
+    let ast = member
+    while (ast._tag === "Suspend" && isBare(ast)) ast = ast.thunk()
+    if (seen.has(ast)) return []
+    seen.add(ast)
+    if (ast._tag === "Union" && isBare(ast)) return membersOf(ast, seen)
+    // A recursive member (`Schema.suspend`) that has parts stays wrapped. One of its parts may be this very union, and
+    // the rewrite would never end. Only a member without parts is unwrapped.
+    return [
+      ast._tag === "Objects" || ast._tag === "Arrays" || ast.encoding !== undefined || hasParameters(ast) ? member : ast
+    ]
+  })
+
+const isStruct = (ast: AST): boolean => (ast._tag === "Suspend" ? isStruct(ast.thunk()) : ast._tag === "Objects")
+const isBare = (ast: AST): boolean => ast.encoding === undefined && ast.checks === undefined
+const hasParameters = (ast: AST): boolean => ast._tag === "Declaration" && ast.typeParameters.length > 0
+const isNumber = (ast: AST): boolean => ast._tag === "Number" && ast.encoding === undefined
+const isString = ({ type }: Form): boolean => type === "string" || type === "any"
+
+const idOf = (ast: AST): string | undefined =>
+  (ast.annotations?.["representation"] as { readonly id?: string } | undefined)?.id?.replace("effect/schema/", "")
+
+/** Whether the Schema does not say what is inside a value. */
+const isUntyped = (ast: AST): boolean =>
+  ast.encoding === undefined &&
+  (["Unknown", "Any", "ObjectKeyword"].includes(ast._tag) ||
+    (ast._tag === "Declaration" && ["Json", "MutableJson"].includes(idOf(ast) ?? "")))
+
+/** Whether a value is its own JSON. */
+const isNative = (ast: AST): boolean =>
+  isUntyped(ast) ||
+  (ast.encoding === undefined &&
+    (["String", "TemplateLiteral", "Number", "Boolean", "Null", "Enum", "Never"].includes(ast._tag) ||
+      (ast._tag === "Literal" && typeof ast.literal !== "bigint")))
+
+/** Whether a value is written as a string or `null` although it is neither. */
+const isDisguised = (ast: AST): boolean =>
+  ast.encoding === undefined &&
+  !isNative(ast) &&
+  !hasParameters(ast) &&
+  !["Union", "Suspend"].includes(ast._tag) &&
+  formsOf(ast).every(({ type }) => type === "string" || type === "null")
+
+/**
+ * Returns the name in the mark of a member. It does not depend on the other members. If two have the same name,
+ * `Rewriter.union` numbers them.
+ */
+const nameOf = (ast: AST): string => {
+  switch (ast._tag) {
+    case "Declaration":
+      return idOf(ast) ?? String(ast.annotations?.["identifier"] ?? "instance")
+    case "Suspend":
+      return nameOf(ast.thunk())
+    case "Literal":
+      return typeof ast.literal
+    case "Objects":
+      return "object"
+    case "Arrays":
+      return "array"
+    case "Void":
+      return "undefined"
+    case "UniqueSymbol":
+      return "symbol"
+    default:
+      return ast._tag.toLowerCase()
+  }
+}
+
+/** Encodes a value as `{ $weft: name, value }`. */
+const marked = (ast: AST, name: string): AST => {
+  const value = Schema.make<Schema.Top>(copy(withExactZone(ast), { context: undefined }))
+  return encodedAs(
+    SchemaAST.toType(ast),
+    Schema.Struct({ [markKey]: Schema.Literal(name), value }).ast,
+    SchemaTransformation.transform<unknown, { readonly value: unknown }>({
+      decode: ({ value }) => value,
+      encode: (value) => ({ [markKey]: name, value })
+    })
+  )
+}
+
+const withExactZone = <A extends AST>(ast: A): A =>
+  idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
+
+const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
+/**
+ * The JSON of a number. Without the `message`, the error for a wrong string would ask for one of the four special ones.
+ */
+const NumberJson = Schema.Union([Schema.Finite, SpecialNumber.annotate({ message: "Expected a number" })])
+const isJsonNumber = (n: number): boolean => Number.isFinite(n) && !Object.is(n, -0)
+const isOrdinary = Schema.makeFilter(isJsonNumber, { expected: "a finite number" })
+const isSpecial = Schema.makeFilter((n: number) => !isJsonNumber(n), { expected: "NaN, an infinity or -0" })
+
+const numberFromJson = SchemaTransformation.transform<number, number | string>({
+  decode: Number,
+  encode: (n) => (isJsonNumber(n) ? n : n === 0 ? "-0" : String(n))
+})
+
+/** Gives an encoding to a node that has none. */
+const encodedAs = (ast: AST, to: AST, transformation: SchemaAST.Link["transformation"]): AST =>
+  copy(ast, { encoding: [new SchemaAST.Link(inPlaceOf(ast, to), transformation)] })
+
+/**
+ * Returns `next` with the context of the node whose encoded side it becomes. So an optional field stays optional, and
+ * keeps its id.
+ */
+const inPlaceOf = ({ context }: AST, next: AST): AST =>
+  copy(next, { context: context && copy(context, { constructorDefault: undefined }) })

@@ -1,0 +1,109 @@
+/**
+ * The rule for migrations: a field that keeps its name and its Schema keeps its value. Each conversion tests the rule.
+ * So an index by kept fields outlives a migration, and an old release can index a value that it can't read.
+ *
+ * The rule covers the top-level fields of a struct or a class.
+ */
+import * as Equal from "effect/Equal"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import { fromBytes, type Key } from "../../core/keys/Key.ts"
+import { isClass, keptFields, type Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import { copy } from "./astCopies.ts"
+import { Codec } from "./Codec.ts"
+
+const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
+  if (ast._tag === "Objects") return ast
+  return structOf(ast._tag === "Suspend" ? ast.thunk() : ast.encoding![0].to)
+}
+
+const codecs = new WeakMap<Codec<any>, Map<string | undefined, Codec<any>>>()
+
+/** Returns a synchronous codec for the struct of one field of a codec's values, or for the whole values. */
+const partOf = (codec: Codec<any>, field: string | undefined): Codec<any> => {
+  const known = codecs.get(codec) ?? new Map<string | undefined, Codec<any>>()
+  if (known.has(field)) return known.get(field)!
+  const only = (struct: SchemaAST.Objects) => {
+    const propertySignatures = struct.propertySignatures.filter(({ name }) => String(name) === field)
+    return Schema.make<Schema.Constraint>(copy(struct, { propertySignatures, checks: undefined }))
+  }
+  const part = new Codec(field === undefined ? codec.schema : only(structOf(codec.schema.ast)), true)
+  codecs.set(codec, known.set(field, part))
+  return part
+}
+
+/** Compares plain data and dates without encoding them. `false` proves nothing. */
+const isPlainlySame = (a: any, b: any): boolean => {
+  if (Object.is(a, b)) return true
+  if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false
+  const prototype = Object.getPrototypeOf(a)
+  if (prototype !== Object.getPrototypeOf(b)) return false
+  if (prototype === Date.prototype) return a.getTime() === b.getTime()
+  if (prototype === Array.prototype)
+    return a.length === b.length && a.every((each: unknown, i: number) => isPlainlySame(each, b[i]))
+  if (prototype !== Object.prototype) return false
+  const names = Reflect.ownKeys(a)
+  return (
+    names.length === Reflect.ownKeys(b).length && names.every((name) => name in b && isPlainlySame(a[name], b[name]))
+  )
+}
+
+/** Whether two values have the same stored form, each under its codec. With `field`, compares only that field. */
+export const isStoredAlike = (a: any, codecA: Codec<any>, b: any, codecB: Codec<any>, field?: string): boolean => {
+  const [left, right] = field === undefined ? [a, b] : [a[field], b[field]]
+  if (isPlainlySame(left, right)) return true
+  const formOf = (value: any, codec: Codec<any>) => {
+    const input = field === undefined ? value : field in value ? { [field]: value[field] } : {}
+    return Result.getOrUndefined(Result.try(() => fromBytes(partOf(codec, field).encode(input, 0, "").bytes)))
+  }
+  const form = formOf(a, codecA)
+  if (form !== undefined && form === formOf(b, codecB)) return true
+  // A Schema that needs a service has no stored form here, and one that encrypts has another each time.
+  return (form === undefined || form !== formOf(a, codecA)) && Equal.equals(left, right)
+}
+
+/**
+ * Returns an object that has only the fields `names`, which `get` gives. Returns `undefined` if `use` asks that object
+ * for anything else, even if `use` catches the error.
+ */
+export const ifEnough = (names: ReadonlyArray<string>, get: (name: string) => unknown, use: (view: any) => unknown) => {
+  let isEnough = true
+  const refuse = (): never => {
+    isEnough = false
+    throw new Error("A migration has changed this field")
+  }
+  const read = (_: object, name: string | symbol) => {
+    // Effect asks any object for such names, to learn its type.
+    if (String(name).startsWith("~effect/")) return undefined
+    return names.includes(name as string)
+      ? Result.getOrElse(
+          Result.try(() => get(name as string)),
+          refuse
+        )
+      : refuse()
+  }
+  const has = (target: object, name: string | symbol) => read(target, name) !== undefined
+  const view = new Proxy(
+    {},
+    { get: read, has, ownKeys: refuse, getPrototypeOf: refuse, getOwnPropertyDescriptor: refuse }
+  )
+  Result.try(() => use(view))
+  return isEnough ? view : undefined
+}
+
+/** Whether the stored fields are those of the decoded value. A transformation to a type of the user's may change them. */
+const hasStoredFields = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "Suspend" ? hasStoredFields(ast.thunk()) : ast._tag !== "Declaration" || isClass(ast)
+
+/** Returns the kept fields that can be decoded without the rest of a value. */
+export const readableFields = (codec: Codec<any>, other: Shape): ReadonlyArray<string> =>
+  hasStoredFields(codec.schema.ast) ? keptFields(codec.shape, other) : []
+
+/** Like `ifEnough`, for the fields that `own` shares with a value that was stored under another shape. */
+export const readKept = (own: Codec<any>, stored: Shape, value: Value, key: Key, use: (view: any) => unknown) => {
+  const names = readableFields(own, stored)
+  const get = (name: string) => partOf(own, name).decode(new Value(value.bytes), key)[name]
+  return names.length === 0 ? undefined : ifEnough(names, get, use)
+}

@@ -1,0 +1,184 @@
+/**
+ * Lets an application read values that a newer release has written. The application may see only a part of such a
+ * value: it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has
+ * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or
+ * refuses the write.
+ */
+import { sharedByCopies } from "../../backend/copies.ts"
+import { undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
+import { fits, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
+import { equal, type Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { Codec } from "./Codec.ts"
+import { restoreSchema } from "./restoreSchema.ts"
+
+/** The attempts that have read a value of which this process sees only a part. */
+export const partialReaders: WeakSet<object> = sharedByCopies("partialReaders", () => new WeakSet())
+
+/** Reads values of one schema number. `codec` is the collection's own. */
+export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
+
+/**
+ * Makes the reader for the values of a newer schema. `read` is `undefined` if the same bytes could mean another value
+ * under this application's Schema. `isComplete` says that `read` accepts every value.
+ */
+export const newerReader = (
+  stored: Numbered,
+  own: Shape,
+  refuse: (key: Key) => StoreError
+): { readonly read: ValueReader | undefined; readonly isComplete: boolean } => {
+  // Decodes a copy of the value. The codec would cache its result in the original. A later read would then return that
+  // result at once, and `newerReads` would not learn of that read.
+  const decode: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
+  const known = withoutNewFields(stored.shape, own)
+  // The new fields must not change how the known fields are laid out in the bytes. If they do, no value can be read.
+  if (!fits(known, stored.shape)) return { read: undefined, isComplete: false }
+  if (fits(known, own)) return { read: decode, isComplete: true }
+  if (!fits(own, known)) return { read: undefined, isComplete: false }
+  // A known field has become wider in the newer schema, and the codec may silently drop what it does not expect there.
+  // So each value is tested: without its new fields, decoding and encoding it must give the same bytes again.
+  const withoutNew = equal(known, stored.shape) ? undefined : transcoderOf(known, stored.number)
+  const read: ValueReader = (value, key, codec) => {
+    const rest = withoutNew !== undefined && equal(codec.shape, own) ? withoutNew(value, key) : value
+    if (!codec.isLossless(rest, stored.number, key)) throw refuse(key)
+    return decode(value, key, codec)
+  }
+  return { read, isComplete: false }
+}
+
+/**
+ * Returns a function that encodes a value again with only the fields of `shape`. If that fails, the function returns
+ * the value unchanged.
+ */
+const transcoderOf = (shape: Shape, number: number) => {
+  let codec: Codec<unknown> | undefined
+  return (value: Value, key: Key): Value => {
+    try {
+      codec ??= new Codec(restoreSchema(shape, "bounded").schema, true)
+      return codec.encode(codec.decode(new Value(value.bytes), key), number, key)
+    } catch {
+      return value
+    }
+  }
+}
+
+/** The stored value from which an object was decoded, with its store and codec. */
+export interface Origin {
+  readonly store: object
+  readonly codec: Codec<any>
+  readonly value: Value
+}
+
+/** A value that a transaction has read, and of which this process sees only a part. */
+export interface Sighting {
+  /** The name of its collection. */
+  readonly collection: string
+  /** Its shape in this process, by which a copy is recognized. */
+  readonly shape: Shape
+  /** Makes the error for a write that would lose the rest. */
+  readonly loss: () => StoreError
+  /**
+   * Whether the transaction has removed the value, and whether it has written a possible copy. Both together would move
+   * the value and lose its unseen part, so whichever comes second is refused.
+   */
+  isRemoved: boolean
+  isCopied: boolean
+}
+
+/**
+ * What this process has read of values with newer schemas. All handles share this, because two handles may name the
+ * same collection.
+ */
+class NewerReads {
+  /** Whether this process has read any such value. Until then, writes skip all these checks. */
+  isAny = false
+  readonly origins = new WeakMap<object, Origin>()
+  private readonly byAttempt = new WeakMap<object, Map<Key, Sighting>>()
+
+  /** Records what a value of a newer schema was decoded to. */
+  noteOrigin(decoded: unknown, origin: Origin): void {
+    this.isAny = true
+    if (typeof decoded === "object" && decoded !== null) this.origins.set(decoded, origin)
+  }
+
+  /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */
+  note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
+    this.isAny = true
+    partialReaders.add(tx.root)
+    const sightings = this.byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
+    this.byAttempt.set(tx.root, sightings)
+    // A transaction that reads a value again may have copied it already.
+    sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
+  }
+
+  /** What a transaction has seen, by key. `undefined` if that is nothing. */
+  of(tx: TxView): Map<Key, Sighting> | undefined {
+    return this.isAny ? this.byAttempt.get(tx.root) : undefined
+  }
+
+  /** Call this when a transaction removes the value of a key. Throws `StoreError` (`Undecodable`). */
+  noteRemoval(tx: TxView, key: Key): void {
+    const seen = this.of(tx)?.get(key)
+    if (seen !== undefined) noteHalfOfMove(seen, "isRemoved")
+  }
+
+  /** What a transaction has seen at the keys with a prefix. */
+  below(tx: TxView, prefix: Key): ReadonlyArray<Sighting> {
+    const sightings = this.of(tx)
+    return sightings === undefined
+      ? []
+      : [...sightings].flatMap(([key, seen]) => (key.startsWith(prefix) ? [seen] : []))
+  }
+
+  /** Like `noteRemoval`, for all keys with a prefix. */
+  noteRemovalBelow(tx: TxView, prefix: Key): void {
+    for (const seen of this.below(tx, prefix)) noteHalfOfMove(seen, "isRemoved")
+  }
+}
+
+export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
+
+/**
+ * Records that the transaction has removed a value, or has written a possible copy of it. Throws `StoreError`
+ * (`Undecodable`) if it has now done both, because that move would lose the unseen part.
+ */
+export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): void => {
+  if (half === "isRemoved" ? seen.isCopied : seen.isRemoved) throw seen.loss()
+  seen[half] = true
+}
+
+const wouldLose = (key: Key, number: number, what: string, advice: string): StoreError =>
+  undecodable(
+    `The value of ${formatEntry(key)} is of a newer version of the application (schema number ${number}). ${what}. Nothing was written. ${advice}`,
+    { key: format(key), newerSchema: number }
+  )
+
+const toDiscard = "To discard the rest, remove the value, or set it without reading it first"
+
+export const wouldLoseFields = (key: Key, number: number): StoreError =>
+  wouldLose(
+    key,
+    number,
+    "An update or a move would lose a field that this process does not know",
+    `Use the newer version. ${toDiscard}`
+  )
+
+/** The error for a value that this process reads through a migration back. */
+export const wouldLoseByMigration = (key: Key, number: number, hasWayUp: boolean): StoreError =>
+  hasWayUp
+    ? wouldLose(
+        key,
+        number,
+        "It does not survive the migration back and `up`, so an update or a move would lose a part of it",
+        `Use the newer version, or give the migration back \`allowLoss: true\`. ${toDiscard}`
+      )
+    : wouldLose(
+        key,
+        number,
+        "An update or a move would lose whatever the migration from its Schema drops",
+        "Make that migration with Migrations.migrationBack, and give it `up`, so that Weft can test each value, or `allowLoss: true`"
+      )

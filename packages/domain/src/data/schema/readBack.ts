@@ -1,0 +1,253 @@
+/**
+ * Finds the part of a value that would not read back as it was written. `Codec.ts` and `Key.ts` then refuse the value.
+ * Most Schemas keep all their values. These don't:
+ *
+ * - `Unknown`, `Any` and `Json` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.
+ * - A union reads a value as the first member that fits, which may be another one.
+ * - A record drops the entries whose keys fail its checks.
+ * - A recursive value may be nested deeper than `SchemaBinary` reads.
+ * - A number with a fixed width has no `-0`.
+ *
+ * Two losses don't count, because the Schema asks for them: fields that a struct does not declare, and what a
+ * transformation does to a value on purpose, such as rounding it.
+ */
+import * as Cause from "effect/Cause"
+import * as Equal from "effect/Equal"
+import * as Exit from "effect/Exit"
+import * as Formatter from "effect/Formatter"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import * as Shape from "../../core/values/Shape.ts"
+import { Layouts } from "../../core/values/ShapeLayout.ts"
+
+/** A part of a value that reads back as something else. */
+export interface RoundTripDiff {
+  readonly path: ReadonlyArray<PropertyKey>
+  readonly written: unknown
+  readonly read: unknown
+}
+
+/** Shows a part of a value. A `Date` looks like its string, so both get the name of their type. */
+const formatPart = (part: unknown): string => {
+  if (part === absent) return "absent"
+  const text = Formatter.format(part).slice(0, 60)
+  if (typeof part === "string") return `the string ${text}`
+  return part instanceof Date ? `the Date ${text}` : text
+}
+
+/** Says what would be lost, and what to do. */
+export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
+  const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
+  const example = written instanceof Date ? ", for example by `Schema.Date`" : ""
+  return (
+    `${formatPart(written)}${at} would read back as ${formatPart(read)}. Describe this part exactly${example}: ` +
+    "`Schema.Unknown` keeps only JSON, and the members of a union need a tag or different stored types"
+  )
+}
+
+const memoize = <A>(make: (ast: SchemaAST.AST) => A): ((ast: SchemaAST.AST) => A) => {
+  const known = new WeakMap<SchemaAST.AST, A>()
+  return (ast) => {
+    if (!known.has(ast)) known.set(ast, make(ast))
+    return known.get(ast)!
+  }
+}
+
+const isJson = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "Declaration"
+    ? /^effect\/schema\/(Mutable)?Json$/.test((ast.annotations?.["representation"] as { id?: string })?.id ?? "")
+    : ast._tag === "Unknown" || ast._tag === "Any" || ast._tag === "ObjectKeyword"
+
+/** `Schema.Defect` keeps the name and message of an error, and is meant to lose the rest. */
+const isDefect = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "Unknown" && ast.encoding !== undefined && isJson(ast.encoding[0].to)
+
+const hasOverlap = memoize((union) => {
+  const shape = Shape.of({ ast: union })
+  return new Layouts(shape).hasOverlap(shape)
+})
+
+const equivalenceOf = memoize((ast) => Schema.toEquivalence(Schema.make<Schema.Top>(ast)))
+
+const guardOf = memoize((ast) => Schema.is(Schema.make<Schema.Top>(ast)))
+
+/** Whether some values of a Schema would not read back. Then each value must be checked by `findRoundTripDiff`. */
+export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
+  if (isDefect(ast)) return false
+  if (isJson(ast) || ast.encoding?.some(({ to }) => mayLose(to)) === true) return true
+  switch (ast._tag) {
+    case "Suspend":
+      return true
+    case "Number":
+      return Shape.fixedWidthOf(ast) !== undefined
+    case "Objects":
+      return (
+        ast.propertySignatures.some(({ type }) => mayLose(type)) ||
+        ast.indexSignatures.some(({ parameter, type }) => !isEveryString(parameter) || mayLose(type))
+      )
+    case "Arrays":
+      return ast.elements.some(mayLose) || ast.rest.some(mayLose)
+    case "Union":
+      return ast.types.some(mayLose) || hasOverlap(ast)
+    case "Declaration":
+      return ast.typeParameters.some(mayLose)
+    default:
+      return false
+  }
+})
+
+const isEveryString = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined
+
+/**
+ * Compares a value with what was read back from its bytes. Returns the first difference, or `undefined`.
+ *
+ * Parts whose Schema can't lose anything are normally skipped. Inside a union with overlapping members, another member
+ * may have decoded them. So there `isStrict` is set, and all parts are compared.
+ */
+export const findRoundTripDiff = (
+  ast: SchemaAST.AST,
+  written: unknown,
+  read: unknown,
+  isStrict = false
+): RoundTripDiff | undefined => {
+  if (Object.is(written, read) || isDefect(ast) || !(isStrict || mayLose(ast))) return undefined
+  if (isJson(ast)) return jsonDiff(written, read)
+  if (ast._tag === "Suspend") return findRoundTripDiff(ast.thunk(), written, read, isStrict)
+  if (ast._tag === "Union") return unionDiff(ast, written, read, isStrict || hasOverlap(ast))
+  const diff = { path: [], written, read }
+  if (!Predicate.isObjectOrArray(written) || !Predicate.isObjectOrArray(read)) return diff
+  if (ast._tag === "Objects") return structDiff(ast, written as Fields, read as Fields, isStrict)
+  if (ast._tag === "Declaration") return guardOf(ast)(read) ? declaredDiff(ast, written, read, isStrict) : diff
+  if (ast._tag !== "Arrays" || !Array.isArray(written) || !Array.isArray(read)) return diff
+  if (written.length !== read.length) return diff
+  return firstDiff(written.keys(), (i) =>
+    findRoundTripDiff(elementOf(ast, i, written.length), written[i], read[i], isStrict)
+  )
+}
+
+type Fields = Readonly<Record<PropertyKey, unknown>>
+
+const firstDiff = <K extends PropertyKey>(
+  keys: Iterable<K>,
+  find: (key: K) => RoundTripDiff | undefined
+): RoundTripDiff | undefined => {
+  for (const key of keys) {
+    const diff = find(key)
+    if (diff !== undefined) return { ...diff, path: [key, ...diff.path] }
+  }
+  return undefined
+}
+
+const elementOf = ({ elements, rest }: SchemaAST.Arrays, index: number, length: number): SchemaAST.AST =>
+  elements[index] ?? rest[Math.max(0, rest.length - (length - index))]!
+
+/** Stands for a field that is not there. */
+const absent: unique symbol = Symbol("absent")
+
+const fieldOf = (fields: Fields, name: PropertyKey): unknown => (Object.hasOwn(fields, name) ? fields[name] : absent)
+
+const structDiff = (
+  ast: SchemaAST.Objects,
+  written: Fields,
+  read: Fields,
+  isStrict: boolean
+): RoundTripDiff | undefined => {
+  const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
+  const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
+  return firstDiff(names, (name) => {
+    // An instance of a class may have a getter for a declared field. So such a field is read even if it is no own
+    // property.
+    const before = types.has(name) && written[name] !== undefined ? written[name] : fieldOf(written, name)
+    const after = types.has(name) && read[name] !== undefined ? read[name] : fieldOf(read, name)
+    const type = types.get(name) ?? ast.indexSignatures.find((each) => guardOf(each.type)(before))?.type
+    if (type !== undefined && (after !== absent || types.has(name)))
+      return findRoundTripDiff(type, before, after, isStrict)
+    return { path: [], written: before, read: after }
+  })
+}
+
+/**
+ * It is not known which member of the union has encoded the value. So every member that accepts the value must find it
+ * unchanged.
+ */
+const unionDiff = (
+  ast: SchemaAST.Union,
+  written: unknown,
+  read: unknown,
+  isStrict: boolean
+): RoundTripDiff | undefined => {
+  for (const member of ast.types) {
+    if (!(isStrict || mayLose(member)) || !guardOf(member)(written)) continue
+    const diff = findRoundTripDiff(member, written, read, isStrict)
+    if (diff !== undefined) return diff
+  }
+  return undefined
+}
+
+const declaredDiff = (
+  ast: SchemaAST.Declaration,
+  written: object,
+  read: object,
+  isStrict: boolean
+): RoundTripDiff | undefined => {
+  const { typeParameters } = ast
+  if (Shape.isClass(ast)) return findRoundTripDiff(typeParameters[0]!, written, read, isStrict)
+  if (Redacted.isRedacted(written) && Redacted.isRedacted(read)) {
+    // The diff names the whole `Redacted`, not the part inside it, so that the error message can't show the secret.
+    return (
+      findRoundTripDiff(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
+        path: [],
+        written,
+        read
+      }
+    )
+  }
+  const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
+  const diff = { path: [], written, read }
+  // This declared type is no known container, so its parts can't be compared one by one. A type without parameters is
+  // compared by its equivalence. Errors and other types are assumed to be kept.
+  if (before === undefined || after === undefined) {
+    return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : diff
+  }
+  if (before.length !== after.length || before.some(([parameter], i) => parameter !== after[i]![0])) return diff
+  return firstDiff(before.keys(), (i) =>
+    findRoundTripDiff(typeParameters[before[i]![0]]!, before[i]![1], after[i]![1], isStrict)
+  )
+}
+
+/** The values in one of Effect's containers, each with the index of its type parameter. */
+const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [number, unknown]> | undefined => {
+  if (parameters === 0) return undefined
+  if (Option.isOption(value)) return Option.isSome(value) ? [[0, value.value]] : []
+  if (Result.isResult(value)) return [[Result.isSuccess(value) ? 0 : 1, Result.merge(value)]]
+  if (Exit.isExit(value)) return Exit.isSuccess(value) ? [[0, value.value]] : itemsOf(value.cause, parameters)
+  // The type of the errors is the last parameter but one, in both `Cause` and `Exit`.
+  if (Cause.isCause(value)) return value.reasons.filter(Cause.isFailReason).map(({ error }) => [parameters - 2, error])
+  if (!Predicate.isIterable(value)) return undefined
+  const items = Array.from(value)
+  if (parameters === 1) return items.map((item) => [0, item])
+  return items.every(Array.isArray) ? items.flatMap((entry) => [...entry.slice(0, parameters).entries()]) : undefined
+}
+
+const isPlain = (value: unknown): value is Fields =>
+  Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
+
+const jsonDiff = (written: unknown, read: unknown): RoundTripDiff | undefined => {
+  if (Object.is(written, read)) return undefined
+  if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
+    return firstDiff(written.keys(), (i) => jsonDiff(written[i], read[i]))
+  }
+  if (isPlain(written) && isPlain(read)) {
+    const names = new Set([...Object.keys(written), ...Object.keys(read)])
+    return firstDiff(names, (name) => jsonDiff(fieldOf(written, name), fieldOf(read, name)))
+  }
+  // An object of a class, such as a `Date`, is no JSON. But another member of a union may have stored it, and then it
+  // reads back equal.
+  const isKept = Predicate.isObject(read) && !isPlain(read) && !isPlain(written) && Equal.equals(written, read)
+  return isKept ? undefined : { path: [], written, read }
+}

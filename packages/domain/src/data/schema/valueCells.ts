@@ -1,0 +1,76 @@
+/**
+ * Finds the values of a collection by their schema numbers, whatever its kind. Opening a collection asks here whether
+ * any value of an old schema is left. Cells that are no values, such as counters and index cells, have the number 0.
+ * The reads are outside transactions, so they never get priority, and no writer waits for them.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Entry } from "../../core/commits/Commit.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { type KeySpan } from "../../stm/store/scan.ts"
+import { inSmallSteps } from "../../stm/store/StepLimit.ts"
+import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
+import type { Item } from "../../stm/kernel/TxView.ts"
+import { revisionKey } from "./revision.ts"
+import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
+
+/** Most cells of one read. */
+const pageCells = 1024
+
+/** All keys of a collection, without its schemas and its revision. */
+export const keysOf = (name: string): KeySpan => ({
+  start: successor(revisionKey(name)),
+  end: keysBelow(encodePart(name)).end
+})
+
+/**
+ * Says where the values of one Schema are stored. Most are cells of their collection. A *part* of a collection is a second
+ * Schema whose values lie within other cells, such as the results of a job queue.
+ */
+export interface ValuePlaces {
+  /** The ranges that may have values. */
+  readonly spans: Effect.Effect<readonly [KeySpan, ...ReadonlyArray<KeySpan>], StoreError, any>
+  /** Returns the tag that names the schema of a cell's value, or 0 if the cell has no value. */
+  readonly tagIn: (item: Item) => number
+  readonly tagOf: (schema: SchemaRecord) => number
+}
+
+/** The places of values that are cells. Their tag is their schema number. */
+export const cellsOf = (name: string): ValuePlaces => ({
+  spans: Effect.sync(() => [keysOf(name)]),
+  tagIn: ({ value }) => schemaNumberOf(value.bytes),
+  tagOf: ({ number }) => number
+})
+
+/** Reads the first cells of a range. `next`: where to go on, if there may be more. */
+export const readPage = (
+  store: StoreKey<any>,
+  { end, start }: KeySpan
+): Effect.Effect<{ readonly entries: ReadonlyArray<Entry>; readonly next: Key | undefined }, StoreError, any> =>
+  inSmallSteps(pageCells, (limit) =>
+    Effect.flatMap(storeIn(store), ({ engine }) =>
+      Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit }] }), ({ ranges }) => {
+        const entries = ranges[0]!
+        return { entries, next: entries.length < limit ? undefined : successor(entries.at(-1)!.key) }
+      })
+    )
+  )
+
+/** Whether a value of a schema is stored. Reads the places until it finds such a value. */
+export const hasValueOf = Effect.fnUntraced(function* (
+  store: StoreKey<any>,
+  places: ValuePlaces,
+  schema: SchemaRecord
+) {
+  const tag = places.tagOf(schema)
+  for (const { end, start: first } of yield* places.spans) {
+    for (let start: Key | undefined = first; start !== undefined;) {
+      const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
+      if (page.entries.some(({ cell, key }) => places.tagIn({ key, value: cell.value }) === tag)) return true
+      start = page.next
+    }
+  }
+  return false
+})

@@ -1,0 +1,84 @@
+/**
+ * A server makes requests for its clients, such as joining the queue of a lock. This file makes each take effect once,
+ * however often and to whichever server the client sends it.
+ *
+ * The client numbers its requests within a *series*, and begins the next request only when the last has ended. For each
+ * series, the client's session has one cell: `(null, "session", null, sid, "request", series, stamp)`. The key has the
+ * stamp of the last request, and the value has its number. The cell is stored as a cleanup action that does nothing, so
+ * it disappears with the session.
+ */
+import * as Context from "effect/Context"
+import type { Range } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { stampOf } from "../../core/locks/LockCells.ts"
+import {
+  cleanupOf,
+  cleanupPrefix,
+  cleanupValue,
+  type Remove,
+  type SessionRef
+} from "../../core/sessions/SessionCells.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+
+export interface RequestId {
+  readonly series: string
+  readonly sequence: number
+}
+
+/** A request for a lock, or an arrival at a barrier, that a server makes for a client. */
+export interface ClientRequest {
+  readonly id: RequestId
+  /** Stamps of the requests for the same tree or lock that the client's caller holds. */
+  readonly holding: ReadonlyArray<Key>
+}
+
+/**
+ * The request that this fiber makes for a client. If the fiber is interrupted, the request stays in the store, because
+ * the client may come back for it on another connection. Only the client ends it.
+ */
+export const Current = Context.Reference<ClientRequest | undefined>("@weft/domain/ClientRequest", {
+  defaultValue: () => undefined
+})
+
+const kind = encodePart("request")
+
+/** Returns the range that holds the cell of a series. */
+export const rangeOf = (session: SessionRef, { series }: RequestId): Range => {
+  const start = cleanupPrefix(session.id) + kind + encodePart(series)
+  return { start, end: prefixEnd(start), limit: 1 }
+}
+
+/**
+ * Looks a request up. Returns its stamp if a copy of it has come before, `"late"` if a later request of its series has
+ * come, or `undefined` if it is new. If the request has ended, its stamp is still returned, but no ticket or record has
+ * that stamp any more.
+ */
+export const find = (tx: TxView, session: SessionRef, id: RequestId): { readonly stamp: Key } | "late" | undefined => {
+  const [last] = tx.range(rangeOf(session, id))
+  if (last === undefined) return undefined
+  // The cast is right, because only `record` writes these cells.
+  const sequence = Number((cleanupOf(last.value) as Remove).nonce)
+  if (sequence === id.sequence) return { stamp: stampOf(last.key) }
+  return sequence > id.sequence ? "late" : undefined
+}
+
+/**
+ * Records a new request, whose cells this transaction appends with `index`. The transaction must have seen that the
+ * session exists.
+ */
+export const record = (tx: TxView, session: SessionRef, id: RequestId, index: number): void => {
+  const range = rangeOf(session, id)
+  for (const { key } of tx.range(range)) tx.delete(key)
+  tx.append(range.start, index, "", cleanupValue({ kind: "remove", keys: [], nonce: `${id.sequence}` }))
+}
+
+/**
+ * Ends a request, and returns its stamp so that the caller can delete its cells. The end may overtake the request
+ * itself. The request is then recorded now, so that it does nothing when it arrives.
+ */
+export const end = (tx: TxView, session: SessionRef, id: RequestId): Key | undefined => {
+  const found = find(tx, session, id)
+  if (found === undefined && tx.get(session.existsKey) !== undefined) record(tx, session, id, tx.nextIndex())
+  return typeof found === "object" ? found.stamp : undefined
+}

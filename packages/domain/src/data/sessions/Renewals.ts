@@ -1,0 +1,117 @@
+/**
+ * Times the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it
+ * imports nothing of the engine.
+ *
+ * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat were sent only after the
+ * response to the one before, two round trips would have to fit into a lease. So one is sent every quarter of a lease,
+ * without waiting for the others. Each may then take almost three quarters of a lease.
+ */
+import type * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { type Heartbeats, outsideTimeSlices, timeSlicesOf } from "./TimeSlices.ts"
+
+interface Options {
+  readonly clock: Clock.Clock
+  readonly leaseMillis: number
+  /** Monotonic time from which the lease counts, in milliseconds. */
+  readonly sinceMillis: number
+  /**
+   * After this process was paused, its lease may be over, although no other process has removed the session. If this is
+   * set, the session is not given up at once. One more heartbeat is sent, and has a quarter of a lease to be
+   * acknowledged.
+   */
+  readonly asksAfterPause: boolean
+}
+
+export class Renewals implements Heartbeats {
+  private readonly options: Options
+  private readonly periodMillis: number
+  /** When the last acknowledged heartbeat was sent. `unanswered` has the times at which the later ones were sent. */
+  private acknowledgedMillis: number
+  private unanswered: Array<number> = []
+  /** When `run` should run next. If it runs later, the event loop was blocked. */
+  private wakeMillis: number
+  private blockedMillis = 0
+
+  constructor(options: Options) {
+    this.options = options
+    this.periodMillis = options.leaseMillis / 4
+    this.acknowledgedMillis = options.sinceMillis
+    this.wakeMillis = this.now()
+  }
+
+  private now(): number {
+    return monotonicMillis(this.options.clock)
+  }
+
+  readonly isDue = (): boolean => this.now() - this.acknowledgedMillis >= this.periodMillis
+
+  /**
+   * Whether no heartbeat was acknowledged for a lease. After a pause of the process, this is true even before `run` has
+   * noticed it.
+   */
+  isOverdue(): boolean {
+    return this.now() - this.acknowledgedMillis >= this.options.leaseMillis
+  }
+
+  /** Returns the longest time for which the event loop has kept a heartbeat waiting, in milliseconds. */
+  longestBlock(): number {
+    return Math.max(this.blockedMillis, this.now() - this.wakeMillis)
+  }
+
+  /** When the lease is over, unless a heartbeat is acknowledged. */
+  private endMillis(): number {
+    const end = this.acknowledgedMillis + this.options.leaseMillis
+    if (!this.options.asksAfterPause) return end
+    return Math.max(end, (this.unanswered[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
+  }
+
+  /**
+   * Sends heartbeats until the lease is over. `heartbeat` returns whether it was acknowledged. The first is sent at
+   * `firstMillis`.
+   */
+  run<R>(
+    heartbeat: Effect.Effect<boolean, never, R>,
+    firstMillis = this.acknowledgedMillis + this.periodMillis
+  ): Effect.Effect<void, never, R> {
+    return outsideTimeSlices(
+      Effect.withFiber((fiber) => {
+        const slices = timeSlicesOf(fiber)
+        const send = (sentMillis: number) =>
+          Effect.map(heartbeat, (isAcknowledged) => {
+            if (!isAcknowledged) return
+            this.acknowledgedMillis = Math.max(this.acknowledgedMillis, sentMillis)
+            this.unanswered = this.unanswered.filter((millis) => millis > sentMillis)
+            slices?.noteHeartbeat()
+          })
+        return Effect.acquireUseRelease(
+          Effect.sync(() => slices?.protect(this)),
+          () => this.repeat(send, firstMillis),
+          (unprotect) => Effect.sync(() => unprotect?.())
+        )
+      })
+    )
+  }
+
+  private repeat<R>(send: (sentMillis: number) => Effect.Effect<void, never, R>, firstMillis: number) {
+    return Effect.gen({ self: this }, function* () {
+      for (let nextMillis = firstMillis; ;) {
+        const dueMillis = Math.min(nextMillis, this.endMillis())
+        this.blockedMillis = this.longestBlock()
+        this.wakeMillis = Math.max(dueMillis, this.now())
+        yield* Effect.sleep(Math.max(0, dueMillis - this.now()))
+        this.blockedMillis = this.longestBlock()
+        const now = this.now()
+        // A timer may fire a little early. It still counts as due.
+        const reached = Math.max(now, dueMillis)
+        this.wakeMillis = Number.POSITIVE_INFINITY
+        if (reached >= this.endMillis()) return
+        if (reached < nextMillis) continue
+        nextMillis = now + this.periodMillis
+        this.unanswered.push(now)
+        yield* Effect.forkChild(Effect.timeoutOption(send(now), this.options.leaseMillis), { startImmediately: true })
+      }
+    })
+  }
+}

@@ -1,0 +1,316 @@
+/**
+ * Finds the sessions of dead processes, and ends them. A process has one watch for each store. It runs while the
+ * process has a session, or may need what another session holds. Behind a server, a user's process sees only the
+ * sessions of that user, and the server sees all.
+ *
+ * A long-running process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). Each such read is a
+ * *round*. A short-lived process may end before its first round. So a process also reads them when it closes its store,
+ * or finds a lock taken. It then waits only for the sessions that are suspect, to see whether they are dead
+ * (`suspects.ts`).
+ *
+ * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { sharedByCopies } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { isTestClock, monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { inBackground } from "../../backend/time/timers.ts"
+import type { Entry, Range } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as ReminderCells from "../../core/ReminderCells.ts"
+import { HeartbeatObserver } from "../../core/sessions/HeartbeatObserver.ts"
+import * as Cells from "../../core/sessions/SessionCells.ts"
+import { timeoutsOf } from "../../core/sessions/Timeouts.ts"
+import { shared } from "../../core/SystemKeys.ts"
+import { closeMillis } from "../../stm/client/DueWork.ts"
+import { handlingReminders } from "../expiry/reminders.ts"
+import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
+import { leaseOf } from "./sessionContext.ts"
+import { Lease } from "./SessionEnd.ts"
+import { checkMillis, type Suspect, watchSuspect } from "./suspects.ts"
+import { outsideTimeSlices } from "./TimeSlices.ts"
+
+const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
+
+const defaultLeaseMillis = timeoutsOf().leaseMillis
+
+/** One in so many rounds also looks for leftovers. */
+const roundsPerSearch = 16
+
+/** Most suspects that a process watches at once, and most sessions of a user that it removes at once. */
+const maxSuspects = 64
+
+/**
+ * How long a process that closes its store watches a suspect. The times for which processes have watched it add up,
+ * until they make a lease. If processes run often, a second from each is enough. If the session has been silent for
+ * minutes, processes seem to run rarely, so each one watches longer.
+ */
+const watchMillisAtClose = ({ silentMillis }: Suspect): number =>
+  Math.min(Math.max(checkMillis, Math.floor(silentMillis / 30)), defaultLeaseMillis)
+
+interface Seen extends Suspect {
+  /**
+   * A time of this process's monotonic clock, after which it has seen the heartbeat change. `-Infinity` if it never
+   * has.
+   */
+  readonly aliveMillis: number
+}
+
+/** What a read of all sessions has found. */
+interface Look {
+  /** By the monotonic clock. */
+  readonly atMillis: number
+  readonly version: Version
+  readonly sessions: ReadonlyMap<string, Seen>
+  readonly suspects: ReadonlyArray<Suspect>
+  readonly mayHaveLeftovers: boolean
+}
+
+class SessionWatch {
+  private readonly engine: Engine
+  private readonly store: StoreKey<any>
+  /** The sessions of this process. */
+  private readonly own = new Set<string>()
+  /**
+   * Whether the process may need what other sessions hold. A round resets this when it finds no session in the store.
+   */
+  private isNeeded = false
+  /** Set while a fiber runs the rounds. That fiber stops when this is replaced by another object. */
+  private running: { readonly leaseMillis: number } | undefined
+  private last: Look | undefined
+  private hasSearched = false
+
+  constructor(engine: Engine, store: StoreKey<any>) {
+    this.engine = engine
+    this.store = store
+    engine.dueWork.lastStep = this.provided(Effect.ignore(this.atClose()))
+  }
+
+  /** Watches until the scope of one of this process's sessions closes. */
+  during(sid: string, leaseMillis: number): Effect.Effect<void, never, Scope.Scope> {
+    return Effect.clockWith((clock) => {
+      this.own.add(sid)
+      this.start(leaseMillis, clock)
+      return Effect.addFinalizer(() => Effect.sync(() => this.own.delete(sid)))
+    })
+  }
+
+  /** Watches for as long as the store has any session. */
+  whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
+    this.isNeeded = true
+    if (this.running !== undefined) return
+    const lease = leaseOf(Context.get(this.engine.context, Lease), undefined)
+    this.start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
+  }
+
+  /**
+   * For a request that has found a lock taken by some sessions. If one of them is suspect, waits until it has ended or
+   * proves to be alive, for at most `maxMillis`. Returns whether the request should try again.
+   */
+  outwait(holders: ReadonlyArray<string>, maxMillis: number): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const clock = yield* Clock.Clock
+      // A `TestClock` would never end the wait.
+      if (isTestClock(clock) || holders.every((sid) => this.own.has(sid))) return false
+      const { suspects } = this.recentLook(clock) ?? (yield* this.look())
+      const holding = suspects.filter(({ sid }) => holders.includes(sid))
+      if (holding.length === 0) return false
+      // The request knows only some of the holders, and the others may be dead, too. So all suspects are watched
+      // together, and the request has to wait only once.
+      const longestMillis = Math.max(...holding.map(({ leaseMillis }) => leaseMillis))
+      yield* this.watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
+      // Another process may have ended a holder, and not released its locks yet.
+      yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.store, sid))
+      yield* this.look()
+      return true
+    })
+  }
+
+  private provided(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
+    const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
+    // The cast is right: the watch needs no service but the store.
+    return Effect.provideService(work, this.store, shape) as Effect.Effect<void>
+  }
+
+  /**
+   * Starts the rounds. If they run already for a longer lease, they are replaced, because the shortest lease sets the
+   * pace.
+   */
+  private start(leaseMillis: number, clock: Clock.Clock): void {
+    if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
+    this.running = { leaseMillis }
+    const rounds = inBackground(outsideTimeSlices(this.provided(this.rounds(this.running))))
+    this.engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
+  }
+
+  private rounds(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
+    return Effect.gen({ self: this }, function* () {
+      const observer = new HeartbeatObserver(run.leaseMillis)
+      const [removeFor, cleanUpFor] = [oneFiberPerUser(this.fork), oneFiberPerUser(this.fork)]
+      const isWanted = () => this.running === run && (this.isNeeded || this.own.size > 0)
+      for (let round = 0; isWanted(); round++) {
+        yield* Effect.sleep(run.leaseMillis / 4)
+        if (!isWanted() || this.engine.isClosing) break
+        // `isNeeded` is cleared before the read, and set again if the read finds a session. If a caller sets it during
+        // the read, it stays set, because that caller may mean a session that the read has not seen yet.
+        const wasNeeded = this.isNeeded
+        this.isNeeded = false
+        const look = yield* Effect.orElseSucceed(this.look(), () => undefined)
+        this.isNeeded ||= wasNeeded && look?.sessions.size !== 0
+        if (look === undefined) {
+          observer.readFailed()
+          continue
+        }
+        const seen = Array.from(look.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
+        const expired = observer.observe(look.atMillis, look.version, seen)
+        for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
+          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.store, sid, count)), {
+            concurrency: maxSuspects
+          })
+          yield* user === undefined ? removeAll : removeFor(user, removeAll)
+        }
+        if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
+      }
+      if (this.running === run) this.running = undefined
+    })
+  }
+
+  private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.provided(work))
+
+  private recentLook(clock: Clock.Clock): Look | undefined {
+    const maxAgeMillis = (this.running?.leaseMillis ?? 0) / 2
+    return this.last && monotonicMillis(clock) - this.last.atMillis < maxAgeMillis ? this.last : undefined
+  }
+
+  private look(): Effect.Effect<Look, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const engine = this.engine
+      const clock = yield* Clock.Clock
+      const wanted = [heartbeats, exists].map((prefix) => Cells.rangeOf(prefix, engine.user))
+      // Unless the last read has found sessions, this read also looks for leftovers. A short-lived process often finds
+      // no session, and then needs no second read.
+      const leftovers = (this.last?.sessions.size ?? 0) === 0 ? this.leftoverRanges([], engine.nowMillis(clock)) : []
+      const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: [...wanted, ...leftovers] })
+      const mayHaveLeftovers = leftovers.length === 0 || ranges.slice(wanted.length).some(({ length }) => length > 0)
+      engine.noticeEpoch(version)
+      const now = engine.nowMillis(clock)
+      const atMillis = monotonicMillis(clock)
+      const leases = new Map(withSids(ranges[1]!, exists).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
+      const all = withSids(ranges[0]!, heartbeats).map(({ sid, value }): Seen => {
+        const { atMillis: sentMillis = now, count = -1 } = Cells.decodeHeartbeat(value) ?? {}
+        const leaseMillis = leases.get(sid) ?? this.running?.leaseMillis ?? defaultLeaseMillis
+        const before = this.last?.sessions.get(sid) ?? { heartbeat: count, aliveMillis: Number.NEGATIVE_INFINITY }
+        const aliveMillis = before.heartbeat === count ? before.aliveMillis : this.last!.atMillis
+        // A heartbeat lies in the future if the clock has gone back since.
+        return { sid, heartbeat: count, leaseMillis, aliveMillis, silentMillis: Math.abs(now - sentMillis) }
+      })
+      // If the store has no clock of its own, heartbeats have the time of their process. A living process with a wrong
+      // clock then always looks silent. So a session is no suspect if this process has seen its heartbeat change within
+      // a lease.
+      const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
+        Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.own.has(sid)
+      const sessions = new Map(all.map((each) => [each.sid, each]))
+      return (this.last = { atMillis, version, sessions, suspects: all.filter(isSuspect), mayHaveLeftovers })
+    })
+  }
+
+  /**
+   * Returns the ranges in which leftovers would be: the cleanup actions that belong to none of the sessions `sids`, and
+   * the reminders that are due.
+   */
+  private leftoverRanges(sids: ReadonlyArray<string>, nowMillis: number): ReadonlyArray<Range> {
+    const { user } = this.engine
+    const reminders = user === undefined ? [ReminderCells.dueAt(nowMillis, 1)] : []
+    return [...orphanRanges(Cells.rangeOf(cleanup, user), sids), ...reminders]
+  }
+
+  /**
+   * Looks for what other processes have left undone, in one read, and does that work. A process may have died after it
+   * removed a session, and before it ran the cleanup. Or it has set a reminder, and ended before that was due.
+   */
+  private searchLeftovers(
+    { mayHaveLeftovers, sessions }: Look,
+    forUser?: ForUser<any>
+  ): Effect.Effect<void, StoreError, any> {
+    if (!mayHaveLeftovers) return Effect.void
+    return Effect.gen({ self: this }, function* () {
+      const engine = this.engine
+      const clock = yield* Clock.Clock
+      const now = engine.nowMillis(clock)
+      const { ranges } = yield* engine.backend.read({
+        keys: [],
+        ranges: this.leftoverRanges([...sessions.keys()], now)
+      })
+      const isAnyBelow = (prefix: Key) => ranges.flat().some(({ key }) => key.startsWith(prefix))
+      if (isAnyBelow(cleanup)) yield* cleanUpOrphans(this.store, Cells.rangeOf(cleanup, engine.user), forUser)
+      this.hasSearched = true
+      if (!isAnyBelow(shared.reminders)) return
+      if (engine.isClosing) yield* handlingReminders(this.store).step
+      else engine.dueWork.schedule(handlingReminders(this.store), now, clock, "foreignWrite")
+    })
+  }
+
+  private watchAll(suspects: ReadonlyArray<Suspect>, maxMillis: (suspect: Suspect) => number) {
+    const watch = (suspect: Suspect) => watchSuspect(this.store, suspect, maxMillis(suspect))
+    return Effect.forEach(suspects.slice(0, maxSuspects), watch, { concurrency: "unbounded", discard: true })
+  }
+
+  /**
+   * Runs when the store closes: searches for leftovers, and watches the suspects for a short time. Costs nothing if the
+   * rounds have run, and have seen no suspect.
+   */
+  private atClose(): Effect.Effect<void, unknown, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { grace } = this.engine
+      const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
+      const look = this.last ?? (yield* briefly(this.look()))
+      if (look === undefined || grace.isOver) return
+      const search = this.hasSearched ? Effect.void : briefly(this.searchLeftovers(look))
+      const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
+      const watch = Effect.timeout(this.watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
+      yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })
+    })
+  }
+}
+
+const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
+  entries.flatMap(({ cell: { value }, key }) => {
+    const sid = Cells.trySidOf(key, prefix)
+    return sid === undefined ? [] : [{ sid, value }]
+  })
+
+/**
+ * Runs the cleanup for each user in a separate fiber, so that a user who leaves very much behind does not delay the
+ * others. If that user's fiber is still busy, the work is dropped. A later round finds it again.
+ */
+const oneFiberPerUser = (fork: (work: Effect.Effect<void, never, any>) => void): ForUser<any> => {
+  const busy = new Set<string>()
+  return (user, work) =>
+    Effect.sync(() => {
+      if (busy.has(user)) return
+      busy.add(user)
+      fork(Effect.onExit(Effect.ignore(work), () => Effect.sync(() => busy.delete(user))))
+    })
+}
+
+const watches = sharedByCopies("sessionWatches", () => new WeakMap<Engine, SessionWatch>())
+
+export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
+  let watch = watches.get(engine)
+  if (watch === undefined) watches.set(engine, (watch = new SessionWatch(engine, store)))
+  return watch
+}
+
+/**
+ * Starts the watch. Call this in a take that does not wait, because dead processes may hold the items that it misses.
+ * It adds nothing to the transaction.
+ */
+export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
+  watchOf(engineIn(tx), store).whileAnyExists()

@@ -1,0 +1,155 @@
+/**
+ * Ends the sessions of other processes, and runs their cleanup. If one cleanup action fails, the others still run.
+ *
+ * `SessionWatch.ts` decides when a session is dead, and `cleanup.ts` has what each kind of action does.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import * as Cells from "../../core/sessions/SessionCells.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import * as Operation from "../../stm/run/Operation.ts"
+import { runAction } from "./cleanup.ts"
+import * as sessionOps from "./sessionOps.ts"
+
+/** Cleanup actions to run in one transaction. */
+const maxActions = 64
+
+/** Removes a session and runs its cleanup. Returns false if it has sent a heartbeat since, or has ended already. */
+export const remove = <Id>(
+  store: StoreKey<Id>,
+  sid: string,
+  heartbeat: number
+): Effect.Effect<boolean, StoreError, Id> =>
+  Effect.flatMap(
+    Operation.make(store, "session.remove", (tx) => sessionOps.remove(tx, sid, heartbeat)),
+    (removed) => (removed ? Effect.as(runCleanup(store, sid), true) : Effect.succeed(false))
+  )
+
+/**
+ * Ends a session although its process may be alive, and runs its cleanup. Returns false if it has ended already. The
+ * process can commit nothing more under it, and learns of that by its next heartbeat.
+ */
+export const endSession = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<boolean, StoreError, Id> =>
+  Operation.make(store, "session.end", (tx) => {
+    const isOpen = sessionOps.exists(tx, sid)
+    if (isOpen) sessionOps.close(tx, sid)
+    return isOpen
+  }).pipe(Effect.tap(() => runCleanup(store, sid)))
+
+/**
+ * Whether a cleanup has failed because of the cells that it found, and not because the store is unavailable. Trying the
+ * same again would not help then.
+ */
+export const isOfCells = (cause: Cause.Cause<StoreError>): boolean =>
+  Option.match(Cause.findErrorOption(cause), {
+    onNone: () => Cause.hasDies(cause),
+    onSome: ({ reason }) => ["Corrupt", "Denied", "InvalidInput", "LimitExceeded"].includes(reason._tag)
+  })
+
+/**
+ * Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. An
+ * action that can't run, for example on a corrupt cell, is logged and stays for a later round.
+ */
+export const runCleanup = <Id>(
+  store: StoreKey<Id>,
+  sid: string,
+  max = maxActions
+): Effect.Effect<void, StoreError, Id> =>
+  Effect.matchCauseEffect(
+    Operation.make(store, "session.cleanup", (tx) => sessionOps.runCleanup(tx, sid, max)),
+    {
+      onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
+      onFailure: (cause) => {
+        if (!isOfCells(cause)) return Effect.failCause(cause)
+        // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and at
+        // last each action alone.
+        return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
+      }
+    }
+  )
+
+/** Runs each action of an ended session in a transaction of its own. */
+const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: string) {
+  const prefix = Cells.cleanupPrefix(sid)
+  let failure: Cause.Cause<StoreError> | undefined
+  for (let start = prefix; ;) {
+    const next = { start, end: prefixEnd(prefix), limit: 1 }
+    const key = yield* Operation.make(store, "session.cleanup", (tx) =>
+      sessionOps.exists(tx, sid) ? undefined : tx.peek(next)[0]?.key
+    )
+    if (key === undefined) break
+    yield* Effect.catchCauseIf(endWith(store, key), isOfCells, (cause) => Effect.sync(() => void (failure ??= cause)))
+    start = successor(key)
+  }
+  if (failure === undefined) return
+  yield* Effect.logWarning(
+    `Session ${JSON.stringify(sid)} has ended, but a part of what it held can't be given back. All else was released. Weft tries again until the collection is repaired`,
+    failure
+  )
+})
+
+/**
+ * Runs one cleanup action until it is done. Also removes the action's session, in the same commit, even if its process
+ * is alive.
+ */
+export const endWith = <Id>(store: StoreKey<Id>, key: Key): Effect.Effect<void, StoreError, Id> =>
+  Effect.flatMap(
+    Operation.make(store, "session.cleanup", (tx) => {
+      const value = tx.get(key)
+      if (value === undefined) return "done"
+      sessionOps.close(tx, Cells.sidOf(key, Cells.prefixes.cleanup))
+      return runAction(tx, key, value, 1)
+    }),
+    (result) => (result === "more" ? endWith(store, key) : Effect.void)
+  )
+
+/**
+ * Returns the parts of `all` that belong to none of the sessions `sids`, which must be sorted. A cleanup action there
+ * is an *orphan*: its session has ended.
+ */
+export const orphanRanges = (all: Range, sids: ReadonlyArray<string>): ReadonlyArray<Range> => {
+  const prefixes = sids.map(Cells.cleanupPrefix)
+  const starts = [all.start, ...prefixes.map(prefixEnd)]
+  return starts.map((start, i) => ({ start, end: prefixes[i] ?? all.end, limit: 1 }))
+}
+
+/**
+ * Runs the cleanup after the sessions of one user of a server. The caller may, for example, run it in a fiber of its
+ * own.
+ */
+export type ForUser<Id> = (
+  user: string,
+  work: Effect.Effect<unknown, StoreError, Id>
+) => Effect.Effect<unknown, never, Id>
+
+/**
+ * Runs the cleanup of all ended sessions that have actions in a range. A cleanup that fails does not stop the others,
+ * and runs again in a later round. If `forUser` is given, all sessions of each user are handed to it together.
+ */
+export const cleanUpOrphans = <Id>(
+  store: StoreKey<Id>,
+  { end, start }: Range,
+  forUser?: ForUser<Id>
+): Effect.Effect<void, StoreError, Id> => {
+  const { cleanup } = Cells.prefixes
+  const next = Operation.make(store, "session.orphans", (tx) => {
+    const key = tx.peek({ start, end, limit: 1 })[0]?.key
+    const sid = key === undefined ? undefined : Cells.trySidOf(key, cleanup)
+    return { key, sid, isOrphan: sid !== undefined && !sessionOps.exists(tx, sid) }
+  })
+  const from = (key: Key) => Effect.suspend(() => cleanUpOrphans(store, { start: key, end }, forUser))
+  return Effect.flatMap(next, ({ isOrphan, key, sid }) => {
+    if (sid === undefined) return key === undefined ? Effect.void : from(successor(key))
+    const user = Cells.userOf(sid)
+    if (user !== undefined && forUser !== undefined) {
+      const ofUser = Cells.rangeOf(cleanup, user)
+      return Effect.andThen(forUser(user, cleanUpOrphans(store, ofUser)), from(ofUser.end))
+    }
+    const rest = from(prefixEnd(Cells.cleanupPrefix(sid)))
+    return isOrphan ? Effect.andThen(Effect.ignore(runCleanup(store, sid)), rest) : rest
+  })
+}

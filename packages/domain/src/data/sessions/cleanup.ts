@@ -1,0 +1,181 @@
+/**
+ * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs.
+ *
+ * When a session ends, any process may run its actions, even a process with more rights than the session's user. So a
+ * user could write an action that changes cells which are forbidden to that user. To prevent that, a server checks each
+ * new action against this table. For that check, `prefixes` must name all that `run` writes.
+ */
+import * as Schema from "effect/Schema"
+import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import * as LockCells from "../../core/locks/LockCells.ts"
+import * as Cells from "../../core/sessions/SessionCells.ts"
+import { settleTake } from "../../core/sessions/TupleRules.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { fractionOf, JobStates } from "../../work/jobs/stored/states/JobStates.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { requeueTuple } from "./tupleCleanup.ts"
+
+interface Kind<A> {
+  readonly schema: Schema.Codec<A>
+  /** Every key that the action changes begins with one of these. */
+  readonly prefixes: (action: A) => ReadonlyArray<Key>
+  /**
+   * Runs the action, which is stored at `key`. An action with much to do stops after `max` items, and returns `"more"`
+   * to be run again.
+   */
+  readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
+}
+
+type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
+
+/** Each character of a key stands for a byte. */
+const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
+const Keys = Schema.Array(StoredKey)
+
+const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
+
+/**
+ * Makes the backoff of an item random, between 0 and twice its length. If one item kills its process, the items beside
+ * it fail, too. With equal backoffs they would all meet again, and all become dead letters.
+ */
+const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
+  const { backoff } = cleanup
+  return backoff === undefined
+    ? cleanup
+    : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
+}
+
+const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
+
+/**
+ * Whether the session of the action at `key` has ended in good order, so that its work is not to blame (`closeOwn`).
+ */
+const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
+
+const kinds: Kinds = {
+  // Requeues an item of a queue that was being handled.
+  giveBack: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("giveBack"),
+      inFlight: StoredKey,
+      ready: StoredKey,
+      dead: StoredKey,
+      maxDeliveries: Schema.Finite,
+      taken: StoredKey,
+      backoff: Schema.optional(Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite }))
+    }),
+    prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff?.delayed ?? ready],
+    run: (tx, action, key) =>
+      isPlanned(tx, key) ? undoDelivery(tx, action) : requeue(tx, withRandomBackoff(action, key), sessionEnded)
+  },
+  // Moves the items of an allotment back into their queue.
+  moveBack: {
+    schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
+    prefixes: ({ from, to }) => [from, to],
+    run: moveBack
+  },
+  remove: {
+    schema: Schema.Struct({ kind: Schema.Literal("remove"), keys: Keys, nonce: Schema.optional(Schema.String) }),
+    prefixes: ({ keys }) => keys,
+    run: (tx, { keys }) => keys.forEach((key) => tx.delete(key))
+  },
+  // Releases a lock on paths, or withdraws a request for one.
+  unlock: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("unlock"),
+      tree: StoredKey,
+      nodes: Schema.Array(Schema.Struct({ node: StoredKey, mode: Schema.Literals([0, 1, 2, 3, 4]) })),
+      holding: Keys,
+      owner: Schema.String,
+      since: Schema.optional(Schema.Finite),
+      nonce: Schema.String,
+      upgrades: Schema.optional(StoredKey)
+    }),
+    prefixes: ({ nodes, tree }) => LockCells.ticketPrefixesOf(tree, nodes),
+    run: (tx, { nodes, tree }, key) =>
+      LockCells.ticketKeys(tree, nodes, LockCells.stampOf(key)).forEach((ticket) => tx.delete(ticket))
+  },
+  // Deletes one ticket from a wait queue.
+  ticket: {
+    schema: Schema.Struct({ kind: Schema.Literal("ticket"), prefix: StoredKey, nonce: Schema.String }),
+    prefixes: ({ prefix }) => [prefix],
+    run: (tx, { prefix }, key) => tx.delete(prefix + LockCells.stampOf(key))
+  },
+  // Returns a tuple that was taken to its tuple space.
+  restore: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("restore"),
+      nonce: Schema.String,
+      inFlight: StoredKey,
+      ready: StoredKey,
+      dead: StoredKey,
+      index: Keys,
+      masks: Keys,
+      registry: StoredKey,
+      maxReturns: Schema.Finite
+    }),
+    prefixes: ({ dead, index, inFlight, ready, registry }) => [inFlight, ready, dead, registry, ...index],
+    run: (tx, action, key) =>
+      requeueTuple(tx, action, settleTake(action.kind, isPlanned(tx, key) ? "cancelled" : "died") === "return")
+  },
+  // Ends the runs of the session's active jobs in one queue.
+  jobs: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("jobs"),
+      name: Schema.String,
+      worker: Schema.optional(Schema.String.check(Schema.isMaxLength(Cells.maxNameLength)))
+    }),
+    // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
+    // changes only if a cell in its own queue names the job (`flows.ts`).
+    prefixes: ({ name }) => [encodePart(name)],
+    run: (tx, { name, worker }, key, max) =>
+      new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
+        ? "more"
+        : undefined
+  }
+}
+
+/** `undefined` for a kind that only a newer version of Weft knows. */
+const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =>
+  // The cast is right, because the table has each kind under its own name.
+  Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
+
+/** Fetches the items and tuples that these actions return. Each would otherwise need a round trip of its own. */
+export const prefetchActions = (tx: TxView, cells: ReadonlyArray<{ readonly value: Value }>): void => {
+  const actions = cells.map(({ value }) => Cells.cleanupOf(value))
+  tx.prefetch(
+    actions.flatMap((action) => (action.kind === "giveBack" || action.kind === "restore" ? [action.inFlight] : [])),
+    []
+  )
+}
+
+/** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
+export const runAction = (tx: TxView, key: Key, value: Value, max: number): "done" | "more" | "unknown" => {
+  const action = Cells.cleanupOf(value)
+  const kind = kindOf(action)
+  if (kind === undefined) return "unknown"
+  if (kind.run(tx, action, key, max) === "more") return "more"
+  tx.delete(key)
+  return "done"
+}
+
+/** A cleanup action that a client has written, and the prefixes of all keys that it changes. */
+export interface CheckedAction {
+  readonly action: Cells.CleanupAction
+  readonly prefixes: ReadonlyArray<Key>
+}
+
+/** Returns `undefined` unless the value is exactly an action of a known kind. Never throws. */
+export const checkAction = (value: Value): CheckedAction | undefined => {
+  try {
+    const stored = Cells.cleanupOf(value)
+    const kind = kindOf(stored)
+    if (kind === undefined) return undefined
+    const action = Schema.decodeSync(kind.schema)(stored, { onExcessProperty: "error" })
+    return { action, prefixes: kind.prefixes(action) }
+  } catch {
+    return undefined
+  }
+}

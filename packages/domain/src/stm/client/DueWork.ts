@@ -1,0 +1,218 @@
+/**
+ * Runs this process's share of the cleanup in one store. docs/internals/CLEANUP.md has the whole picture.
+ *
+ * A *chore* is cleanup that goes in bounded steps, such as the removal of a collection's expired values. Any process
+ * may run a step at any time. This process runs a chore when it is due, and when the store closes. It forgets a chore
+ * once no further time is scheduled for it.
+ */
+import type * as Clock from "effect/Clock"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { endsWaits } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { isTestClock } from "../../backend/time/StoreClock.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { StoreClient } from "./StoreClient.ts"
+import { type Alarm, Alarms } from "./Alarms.ts"
+
+export interface Chore {
+  /** Identifies the chore within its store. That of a collection begins with the collection's name. */
+  readonly key: Key
+  /** The `StoreKey` of the store. Naming that type here would be circular. */
+  readonly store: Context.Key<any, any>
+  /**
+   * Does some of the work. Returns the time at which the next step is due, in milliseconds since 1970. That is in the
+   * past if work is left now, and `undefined` if nothing more is due.
+   */
+  readonly step: Effect.Effect<number | undefined, StoreError, any>
+  /** Makes the same chore without a reference to the collection's handle. */
+  readonly withoutHandle?: (() => Chore) | undefined
+}
+
+/** Whether this process or another one wrote the value that expires. */
+export type EvictionCause = "ownWrite" | "foreignWrite"
+
+/** Least time between two runs of a chore, in milliseconds. Values that expire within it are removed together. */
+const intervalMillis = 20
+
+/**
+ * Extra delay for values that another process wrote, in milliseconds. The writer then usually removes them first, and
+ * the two evictions don't conflict.
+ */
+const foreignDelayMillis = 50
+
+/** Backoff after a failed step, in milliseconds. */
+const retryMillis = 1_000
+
+/**
+ * A waiting chore keeps the handle of its collection in memory, with kilobytes of codecs, even if another process has
+ * dropped the collection. So after this many milliseconds, it is replaced by `withoutHandle`. The time is short enough
+ * that the estimate of the store's clock is still fresh, so that alarm needs no call to the store.
+ */
+const keepHandleMillis = 300_000
+
+/** How long a store that closes runs its chores at most, in milliseconds. */
+export const closeMillis = 2_000
+
+/**
+ * A store that closes runs this many steps of each chore, and one more for each `writesPerStep` expiring values that it
+ * has written. So short processes remove more than they add.
+ */
+const stepsAtClose = 4
+const writesPerStep = 16
+
+const never = Number.POSITIVE_INFINITY
+
+interface Entry {
+  /**
+   * The chore as the most recently used handle has made it. After a drop or a `migrate` of the collection, an earlier
+   * handle may no longer write.
+   */
+  chore: Chore
+  dueMillis: number
+  delayMillis: number
+  /** Whether a step should run now, or is running. */
+  isPending: boolean
+  readonly alarms: Alarms<Entry>
+  /** The alarm for its next run. `undefined` while a fiber is running the chore, or is about to. */
+  alarm: Alarm<Entry> | undefined
+}
+
+export class DueWork {
+  /** Runs after the chores when the store closes, and has its own time limit. `SessionWatch.ts` sets it. */
+  lastStep: Effect.Effect<void> = Effect.void
+  private readonly engine: StoreClient
+  private readonly entries = new Map<Key, Entry>()
+  /** The alarms for each `Clock`. There are several only in tests. */
+  private readonly alarms = new WeakMap<Clock.Clock, Alarms<Entry>>()
+  private ownWrites = 0
+
+  constructor(engine: StoreClient) {
+    this.engine = engine
+  }
+
+  /** The number of chores that this process knows. */
+  get size(): number {
+    return this.entries.size
+  }
+
+  /**
+   * Records that a chore is due at a time of the store. Processes that have ended may have left work for it. So a chore
+   * that is new to this process also runs at once.
+   */
+  schedule(chore: Chore, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
+    const entry = this.entries.get(chore.key) ?? this.add(chore, clock)
+    // If the chore has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
+    const regainsHandle = entry.chore.withoutHandle === undefined && chore.withoutHandle !== undefined
+    entry.chore = chore
+    if (cause === "ownWrite") {
+      entry.delayMillis = 0
+      this.ownWrites++
+    }
+    if (dueMillis >= entry.dueMillis && !regainsHandle) return
+    entry.dueMillis = Math.min(entry.dueMillis, dueMillis)
+    if (entry.alarm !== undefined) this.wait(entry, this.engine.nowMillis(clock))
+  }
+
+  /** Forgets the chores whose keys are in a range. */
+  cancel({ end, start }: { readonly start: Key; readonly end: Key }): void {
+    for (const [key, { alarm, alarms }] of this.entries) {
+      if (key < start || key >= end) continue
+      this.entries.delete(key)
+      if (alarm !== undefined) alarms.cancel(alarm)
+    }
+  }
+
+  private add(chore: Chore, clock: Clock.Clock): Entry {
+    const alarms = this.alarms.get(clock) ?? new Alarms(this.engine, clock, this.onTime)
+    this.alarms.set(clock, alarms)
+    const entry = {
+      chore,
+      dueMillis: never,
+      delayMillis: foreignDelayMillis,
+      isPending: true,
+      alarms,
+      alarm: undefined
+    }
+    this.entries.set(chore.key, entry)
+    alarms.fork(Effect.delay(this.run(entry), intervalMillis))
+    return entry
+  }
+
+  /** Sets the alarm of a chore, or forgets the chore if it is never due again. */
+  private wait(entry: Entry, nowMillis: number): void {
+    const { alarm, alarms, chore, delayMillis, dueMillis } = entry
+    if (dueMillis === never) return void this.entries.delete(chore.key)
+    const letGoMillis = chore.withoutHandle === undefined ? never : nowMillis + keepHandleMillis
+    entry.alarm = alarms.set(entry, Math.min(dueMillis + delayMillis, letGoMillis))
+    if (alarm !== undefined) alarms.cancel(alarm)
+  }
+
+  private readonly onTime = (entry: Entry, nowMillis: number): void => {
+    entry.alarm = undefined
+    // The chore is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
+    if (nowMillis < entry.dueMillis) {
+      entry.chore = entry.chore.withoutHandle?.() ?? entry.chore
+      return this.wait(entry, nowMillis)
+    }
+    entry.dueMillis = never
+    entry.isPending = true
+    entry.alarms.fork(this.run(entry))
+  }
+
+  private run(entry: Entry): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      const isWanted = () => !this.engine.isClosing && this.entries.get(entry.chore.key) === entry
+      // On a store in memory, the steps would block all other fibers without the yield.
+      while (isWanted() && (yield* this.step(entry))) yield* Effect.yieldNow
+      if (entry.dueMillis < never) yield* Effect.sleep(intervalMillis)
+      const now = yield* Effect.clockWith((clock) => Effect.succeed(this.engine.nowMillis(clock)))
+      if (isWanted()) this.wait(entry, now)
+    })
+  }
+
+  /** Runs one step. Returns whether more is due already. */
+  private step(entry: Entry): Effect.Effect<boolean> {
+    return Effect.gen({ self: this }, function* () {
+      const { backend } = this.engine
+      const shape = { capabilities: backend.capabilities, engine: this.engine }
+      const now = yield* storeNow(backend)
+      // The cast is right: a step needs no service but the store.
+      const step = Effect.provideService(entry.chore.step, entry.chore.store, shape) as Effect.Effect<
+        number | undefined,
+        StoreError
+      >
+      const next = yield* step.pipe(
+        // After an error, try again later. But give the chore up if a retry can't help, as when the user may only read,
+        // or when the collection was dropped or migrated. Other processes then do the work.
+        Effect.catch((error) =>
+          Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? never : now + retryMillis)
+        ),
+        Effect.catchDefect((defect) =>
+          Effect.as(Effect.logWarning("A cleanup has failed. No data is lost", defect), never)
+        ),
+        Effect.map((millis) => millis ?? never)
+      )
+      entry.isPending = next <= now
+      if (!entry.isPending) entry.dueMillis = Math.min(entry.dueMillis, next)
+      return entry.isPending
+    })
+  }
+
+  /**
+   * Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up.
+   */
+  readonly close: Effect.Effect<void> = Effect.suspend(() => {
+    const { backend, clock, grace } = this.engine
+    // A `TestClock` stands still while a store closes, so no time limit would end a wait.
+    if (backend.capabilities.reach === "process" || isTestClock(clock)) return Effect.void
+    const now = this.engine.nowMillis()
+    const due = [...this.entries.values()].filter(({ dueMillis, isPending }) => isPending || dueMillis <= now)
+    if (due.length === 0) return this.lastStep
+    const times = stepsAtClose - 1 + Math.floor(this.ownWrites / writesPerStep)
+    const someSteps = (entry: Entry) => Effect.repeat(this.step(entry), { while: (isMore) => isMore, times })
+    const all = Effect.forEach(due, someSteps, { concurrency: 64, discard: true })
+    return Effect.flatMap(grace.waitUnlessDown(Effect.timeoutOption(all, closeMillis)), () => this.lastStep)
+  })
+}

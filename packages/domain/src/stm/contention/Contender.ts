@@ -1,0 +1,546 @@
+/**
+ * Holds all that one transaction does to get its commit through when it keeps conflicting with others. It gathers the
+ * facts, and lets `nextMove.ts` decide. Then it queues for keys within this process (`KeyQueues.ts`), waits in line for
+ * a turn (`Line.ts`), or takes priority (`HeldPriority.ts`).
+ *
+ * An attempt *loses* if it has a conflict, or has made a *wrong guess*: it has used a cached or assumed cell that was
+ * outdated. An *external* transaction is one that commits with the user's SQL. A *priority cell* is the cell by which a
+ * transaction or a turn makes the writers of other processes wait (`SharedPriority.ts`).
+ *
+ * After each conflict, the caller's retry policy first decides whether to go on, if there is one. Its delay replaces
+ * the default backoff. During that delay, the transaction holds nothing.
+ *
+ * A transaction gets its contender only when it meets others. The run loop then calls `afterLoss` or `lineUp` between
+ * two attempts, and `willRead` before each read.
+ */
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Random from "effect/Random"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { Footprint } from "../../core/commits/Footprint.ts"
+import { WriteKind } from "../../core/commits/JournalEntry.ts"
+import { concat, rangeOf, type Reads } from "../../core/commits/Reads.ts"
+import { maxTurnKeys } from "../../core/commits/Turns.ts"
+import { channelOf, prefixOf } from "../../core/keys/Channels.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { IsOutside } from "../interop/sharedWork.ts"
+import { IsYielding } from "../client/Policy.ts"
+import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
+import type { LineUp, OutdatedRead } from "../kernel/Ending.ts"
+import type * as Kernel from "../kernel/EngineParts.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { Conflict } from "../kernel/TransactOptions.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import { HeldPriority } from "./HeldPriority.ts"
+import { averageWindow, type Spot } from "./HotSpots.ts"
+import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
+import type { Line } from "./Line.ts"
+import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
+import { backoffMillis, fewLosses, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
+import { askPolicies } from "./policies.ts"
+import { needsSnapshot, readsMoreThan } from "./readers.ts"
+import { slowMillisOf } from "./SharedPriority.ts"
+import { maxBodyMillis, type MemberCommit, noticeAfterTurn, type Place, type Turn, type TurnEngine } from "./Turn.ts"
+import { priorityUsedUp } from "./TxError.ts"
+
+/** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
+export interface TrialRun {
+  /** `reads` is what another attempt would probably read. `fetched` is what this one did not find in memory. */
+  readonly reads: Reads
+  readonly fetched: Reads
+  readonly isFetching: boolean
+}
+
+/** The engine, as contenders use it. */
+export interface ContendedEngine extends TurnEngine {
+  readonly keyQueues: KeyQueues
+  readonly line: Line
+  contenderOf(transaction: RunningTransaction): Contender
+  trialRunOf(attempt: Attempt): TrialRun
+  /** Called after each real conflict, and after each wait in line. */
+  noteConflict(transaction: RunningTransaction, conflict: OutdatedRead): void
+  noteTurnWait(transaction: RunningTransaction, millis: number): void
+}
+
+export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState {
+  private readonly engine: ContendedEngine
+  private readonly transaction: RunningTransaction
+  /** How the current attempt competes (`nextMove.ts`). */
+  standing: Standing = "new"
+  /**
+   * The keys that the transaction holds in `KeyQueues`. `place` is its entry in the line, and `priority` its priority.
+   */
+  readonly heldKeys: Array<Key> = []
+  private place: Place | undefined = undefined
+  priority: HeldPriority | undefined = undefined
+  /** Set while the transaction waits in line. The effect ends when the transaction may go on. */
+  wait: Effect.Effect<void> | undefined = undefined
+  /** `History` in `nextMove.ts` explains these counts. */
+  private local = 0
+  private foreign = 0
+  private lostTurns = 0
+  private hasOutlastedTurn = false
+  /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
+  private lostKeys: Set<Key> | undefined = undefined
+  /** The names of the spots on which it has lost to other processes since the last wait. Set at the first such loss. */
+  lostSpots: Set<Key> | undefined = undefined
+  /** The time of the first conflict. */
+  private startMillis: number | undefined = undefined
+  /**
+   * When the last body began, and how long it took. The wait for its commit is left out, because it says nothing about
+   * how long the next attempt will take.
+   */
+  private bodyStartMillis: number | undefined = undefined
+  bodyMillis = 0
+  /** Only for an external transaction: how long that body had run before it read each key or range. */
+  private readMillis: Map<Key, number> | undefined = undefined
+  /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
+  private escalate: boolean | undefined
+  policyStep: PolicyState["policyStep"] = undefined
+  /**
+   * Collected over the attempts since the last wait for a change. `reads` is what they have read, and `contested` is
+   * what they have written or lost on.
+   */
+  private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
+
+  constructor(engine: ContendedEngine, transaction: RunningTransaction) {
+    this.engine = engine
+    this.transaction = transaction
+    this.escalate = transaction.options.escalate
+  }
+
+  get isWriter(): boolean {
+    return this.transaction.isWriter
+  }
+
+  get startNumber(): number {
+    return this.transaction.startNumber
+  }
+
+  get isPrioritized(): boolean {
+    return this.priority?.isHeld === true
+  }
+
+  /** The turn in which the body runs. */
+  get turn(): Turn | undefined {
+    const { place } = this
+    return place?.turn?.members.has(place) === true ? place.turn : undefined
+  }
+
+  /**
+   * The costliest mechanism that the transaction may use. The body of an external transaction may wait for SQL locks,
+   * and with priority all other writers would wait with it. So by default it may only line up, because a turn ends with
+   * its lease.
+   */
+  private get limit(): History["limit"] {
+    const { context, options } = this.transaction
+    if (Context.get(context, IsYielding)) return "optimistic"
+    if (options.external !== undefined && this.escalate !== true) return "inLine"
+    return this.escalate === false ? "localPriority" : "sharedPriority"
+  }
+
+  get history(): History {
+    const { engine, foreign, limit, local, lostTurns } = this
+    const isImpatient = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
+    const isUrgent = isImpatient || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
+    const fitsNoTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
+    return { fitsNoTurn, foreign, isUrgent, limit, local, lostTurns }
+  }
+
+  private get now(): number {
+    return monotonicMillis(this.transaction.clock())
+  }
+
+  private get isSlow(): boolean {
+    return this.bodyMillis >= slowMillisOf(this.engine)
+  }
+
+  /** Called with the option of a nested transaction. */
+  noteEscalate(escalate: boolean): void {
+    if (this.escalate !== false) this.escalate = escalate
+  }
+
+  beforeBody(): void {
+    this.readMillis = this.transaction.options.external && new Map()
+    this.bodyStartMillis = this.now
+  }
+
+  afterBody(): void {
+    if (this.bodyStartMillis === undefined) return
+    this.bodyMillis = this.now - this.bodyStartMillis
+    this.bodyStartMillis = undefined
+  }
+
+  /**
+   * Called if the first read includes hot `spots`, or if its `key` has a queue. Returns what the read must wait for, or
+   * `undefined` if the attempt goes on at once.
+   */
+  beforeFirstRead(key: Key, spots: ReadonlyArray<Spot>, reads: Reads): Effect.Effect<void> | undefined {
+    const { label, number, options } = this.transaction
+    this.standing = spots.length === 0 ? "queued" : "optimistic"
+    if (spots.length === 0) return this.engine.keyQueues.take(key, this)
+    this.beforeBody()
+    // A trial run goes on without waiting, to find out what the transaction reads. Only a first attempt of a
+    // transaction whose label needs no trial run waits in line right away.
+    const isTrial = number > 1 || options.readOnly === true || this.engine.line.needsTrialRun(label)
+    return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : this.waitInLine(spots, reads)
+  }
+
+  /**
+   * Called before each read. Suspends a member of a turn until the member holds its spots, and adds the read to what
+   * the transaction's priority protects.
+   */
+  willRead(read: Key | Range): void {
+    const { place, priority, turn } = this
+    const name = typeof read === "string" ? read : read.start
+    if (this.readMillis?.has(name) === false) this.readMillis.set(name, this.now - (this.bodyStartMillis ?? Infinity))
+    const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
+    if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
+    if (priority?.isHeld !== true) return
+    // The timer that counts towards `maxPriorityMillis` may have been stopped after the last attempt. It runs again
+    // from this read on.
+    priority.startTimer()
+    if (typeof read === "string") priority.reads.addKey(read)
+    else priority.reads.addRange(read.start, read.end)
+  }
+
+  /** Decides what follows a loss. The effect ends when the next attempt may begin, or fails if there must be none. */
+  afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
+    const lost = loss.local ? [] : this.spotsOf(attempt, loss)
+    const repeated = lost.filter(({ start }) => this.lostSpots?.has(start))
+    if (!loss.local) this.lostSpots = new Set([...(this.lostSpots ?? []), ...lost.map(({ start }) => start)])
+    // A transaction that only reads may stop competing. Its next attempt then holds its snapshot instead.
+    if (needsSnapshot(this.engine, attempt, loss)) {
+      if (loss._tag === "Conflict") this.count(loss)
+      this.transaction.keepsSnapshot = true
+      this.releaseAll()
+      return Effect.void
+    }
+    const move = (backsOff = false) => this.move(attempt, loss, { lost, repeated }, backsOff)
+    if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : move()
+    const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
+    const refusal = this.refusalOfRetry()
+    if (asked === undefined) return refusal ?? move(!loss.local)
+    return Effect.flatMap(asked, (delay) => {
+      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? move()
+      this.releaseAll()
+      return Effect.flatMap(Effect.sleep(delay), () => move())
+    })
+  }
+
+  /**
+   * Returns the error for a transaction that has used up `maxPriorityMillis`, and has lost again. Further retries would
+   * delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a pause or
+   * an outage can have used up its time, so it gets that time anew instead of an error.
+   */
+  private refusalOfRetry(): Effect.Effect<never, StoreError> | undefined {
+    const { priority, transaction } = this
+    const max = this.engine.options.maxPriorityMillis
+    priority?.stopTimer()
+    if (priority === undefined || priority.usedMillis < max) return undefined
+    if (!transaction.isOneOperation && transaction.options.isOwn !== true)
+      return Effect.fail(priorityUsedUp(transaction.label, max, Math.ceil(priority.usedMillis)))
+    priority.usedMillis = 0
+    return undefined
+  }
+
+  /** Counts a conflict, and returns it as a policy sees it. */
+  private count(loss: OutdatedRead): Conflict {
+    const now = this.now
+    this.startMillis ??= now
+    if (loss.local) this.local++
+    else this.foreign++
+    this.engine.noteConflict(this.transaction, loss)
+    const { _tag, ...changed } = loss
+    return { ...changed, attempt: this.local + this.foreign, elapsedMillis: now - this.startMillis }
+  }
+
+  /**
+   * Asks `nextMove` how the next attempt competes, and takes that step. `lost` are the spots on which this attempt has
+   * lost to another process. `repeated` are those among them on which an earlier attempt has lost, too.
+   */
+  private move(
+    attempt: Attempt,
+    loss: OutdatedRead,
+    { lost, repeated }: Record<"lost" | "repeated", ReadonlyArray<Range>>,
+    backsOff: boolean
+  ): Effect.Effect<void, StoreError> {
+    const { engine, place, transaction, turn } = this
+    const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
+    // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has
+    // lost on a key that no earlier attempt has read. In these cases the cell covers the whole collections in which the
+    // conflict was.
+    const unsure = [
+      ...loss.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
+      ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
+    ]
+    addAttempt(reads, contested, attempt, loss)
+    // Whether the transaction was in line, and another process has still changed one of the spots that it was in line
+    // for.
+    const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
+    // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
+    // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
+    // to its commit. It can't after a loss on other data, because a turn protects only its spots.
+    const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
+    if (!canWinInTurn) this.loseTurn()
+    const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
+    const mayWait = this.isWriter && obeysTurns(engine, transaction)
+    if (mayWait) for (const range of heated) engine.line.heat(range)
+    const spots = mayWait ? this.hotSpotsOf(attempt, heated) : []
+    const keysBefore = this.lostKeys?.size
+    const move = nextMove(this.standing, {
+      ...this.history,
+      isSlow: this.isSlow,
+      canWinInTurn,
+      isWrongGuess: loss._tag === "WrongGuess",
+      isHot: spots.some((spot) => spot.isWorthTurns || heated.length > 0),
+      needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
+      lostKeys: this.addLostKeys(loss)
+    })
+    if (move === "stay") return Effect.void
+    if (move === "inLine") return this.waitInLine(spots, engine.trialRunOf(attempt).reads, isBeaten)
+    this.standing = move
+    return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
+      if (move === "queued") return this.queueForKeys(keysBefore)
+      // A transaction with priority must not wait for a key whose holder waits for that priority.
+      this.releaseKeys()
+      if (move === "optimistic") return Effect.void
+      this.priority ??= new HeldPriority(engine)
+      if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
+      for (const channel of unsure) reads.widen(channel)
+      const { fitsNoTurn } = this.history
+      const noticeMillis = fitsNoTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
+      return this.priority.acquireShared(reads, contested, noticeMillis, fitsNoTurn || this.lostTurns > 0)
+    })
+  }
+
+  /**
+   * The default backoff after a conflict with another process. There is none while this process has the writer lease,
+   * and so is the only one that may write.
+   */
+  private backOff(): Effect.Effect<void> {
+    const { backend, sync } = this.engine
+    const millis = backoffMillis(this.foreign, sync === undefined && backend.hasWriterLease === undefined)
+    if (millis === 0 || backend.hasWriterLease?.() === true) return Effect.void
+    return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
+  }
+
+  // The line ---------------------------------------------------------------------------------------------------------
+
+  /**
+   * Returns the spots on which an attempt has lost. For a range, the conflict names only the part that the read has
+   * returned. The spot is the whole range that the body has asked for.
+   */
+  private spotsOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
+    const { engine } = this
+    if (engine.sync !== undefined) return []
+    const asked = ranges.length === 0 ? [] : engine.trialRunOf(attempt).reads.ranges
+    const lost = asked.filter((range) => ranges.some(({ end, start }) => range.start <= start && end <= range.end))
+    return [...lost, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) => engine.line.hotSpots.mayBeHot(start))
+  }
+
+  /**
+   * Whether a spot becomes hot, after the transaction has lost on it for the second time.
+   *
+   * In two cases it takes more than `fewLosses` conflicts. If the transaction only reads the spot, a turn would
+   * needlessly keep it apart from other readers. And on a store with a writer lease, most retries win anyway once their
+   * process has the lease.
+   */
+  private deservesLine(attempt: Attempt, spot: Range): boolean {
+    const { capabilities, hasWriterLease } = this.engine.backend
+    if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
+    // A body that reads a range, and then fetches the keys that it found there, mostly loses at that fetch. It has not
+    // come to its write then, so it is assumed to change the range.
+    const mayChange = changes(attempt, spot) || (!attempt.hasBodyEnded && spot.end !== successor(spot.start))
+    return this.foreign > fewLosses || (hasWriterLease === undefined && mayChange)
+  }
+
+  private hotSpotsOf(attempt: Attempt, first: ReadonlyArray<Range>): ReadonlyArray<Spot> {
+    const { line } = this.engine
+    if (line.hotSpots.isEmpty) return []
+    return line.spotsAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
+  }
+
+  /** Waits in line after an attempt that was not allowed to commit, because it needs a turn on hot spots. */
+  lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
+    const { engine, place, transaction } = this
+    // The transaction has skipped its trial run and waited in line, but now needs further spots. A trial run would have
+    // shown that. Noting a high cost makes later transactions with this label do one.
+    if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
+    else this.loseTurn()
+    if (!obeysTurns(engine, transaction)) return Effect.void
+    // The spots are heated only if some are not hot yet. If lining up always kept a spot hot, a busy process would go
+    // on taking turns long after the other processes have left.
+    if (engine.line.spotsAmong({ keys: [], ranges: spots }).length < spots.length)
+      for (const range of spots) engine.line.heat(range)
+    return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
+  }
+
+  private waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+    const { engine, transaction } = this
+    const attempt = transaction.attempt!
+    this.releaseAll()
+    this.standing = "inLine"
+    if (engine.isClosing || engine.isClosed) return Effect.void
+    const [sinceMillis, resumed] = [monotonicMillis(engine.clock), Deferred.makeUnsafe<void>()]
+    const resume = () => {
+      engine.noteTurnWait(transaction, monotonicMillis(engine.clock) - sinceMillis)
+      this.beforeBody()
+      this.wait = undefined
+      Deferred.doneUnsafe(resumed, Effect.void)
+    }
+    const onExpiry = (isExcused: boolean) => {
+      this.hasOutlastedTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
+    }
+    const changed = attempt.active ? undefined : spots.filter((spot) => !attempt.hasBodyEnded || changes(attempt, spot))
+    const holdMillis = transaction.options.external && this.holdMillisOf(spots)
+    this.place = {
+      transaction,
+      spots,
+      changed,
+      reads,
+      holdMillis,
+      needsCell: isBeaten && this.escalate !== false,
+      resume,
+      onExpiry
+    }
+    engine.line.join(this.place)
+    return (this.wait = Deferred.await(resumed))
+  }
+
+  /**
+   * Estimates how long the body of an external transaction needs its spots. After that time the next member of the turn
+   * may start, and their bodies overlap. That risks a conflict. So the estimate is doubled, and is used only if the
+   * body runs longer than that before it first reads a spot. Otherwise the result is `Infinity`.
+   */
+  private holdMillisOf(spots: ReadonlyArray<Spot>): number {
+    const leadMillis = Math.min(...spots.map(({ start }) => this.readMillis?.get(start) ?? 0))
+    const millis = 2 * Math.max(this.bodyMillis - leadMillis, this.engine.options.keyHoldMillis)
+    return millis < leadMillis ? millis : Infinity
+  }
+
+  /**
+   * Leaves the line without a commit. If the oldest member of a turn fails, the later members often fail with it. If
+   * each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
+   */
+  private loseTurn(): void {
+    if (this.place?.wasOldest === true) this.lostTurns++
+    this.leaveLine()
+    this.place = undefined
+  }
+
+  leaveLine(commit?: MemberCommit): void {
+    if (this.place !== undefined) this.engine.line.leave(this.place, commit)
+  }
+
+  /**
+   * Called when another transaction's priority holds back this commit. Gives up the keys and the place in line, so that
+   * others need not wait, too. This does not count as a lost turn.
+   */
+  stepAside(): void {
+    this.releaseKeys()
+    this.leaveLine()
+    this.place = undefined
+  }
+
+  // Queues -----------------------------------------------------------------------------------------------------------
+
+  private addLostKeys({ keys, ranges }: OutdatedRead): number {
+    const lost = (this.lostKeys ??= new Set())
+    for (const { key } of keys) lost.add(key)
+    for (const { end, start } of ranges) lost.add(start).add(end)
+    return lost.size
+  }
+
+  /**
+   * Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock.
+   */
+  private queueForKeys(keysBefore: number | undefined): Effect.Effect<void> {
+    const lost = [...this.lostKeys!].sort()
+    for (const key of lost) this.engine.keyQueues.startQueue(key)
+    if (lost.length === keysBefore && this.heldKeys.length === keysBefore) return Effect.void
+    this.releaseKeys()
+    return this.takeKeys(lost, 0)
+  }
+
+  private takeKeys(keys: ReadonlyArray<Key>, from: number): Effect.Effect<void> {
+    for (let i = from; i < keys.length; i++) {
+      const waiting = this.engine.keyQueues.take(keys[i]!, this)
+      if (waiting !== undefined) return Effect.flatMap(waiting, () => this.takeKeys(keys, i + 1))
+    }
+    return Effect.void
+  }
+
+  releaseKeys(): void {
+    if (this.heldKeys.length > 0) this.engine.keyQueues.release(this)
+  }
+
+  // Priority ---------------------------------------------------------------------------------------------------------
+
+  /** Makes all other writers of the store wait, in this process and in others. */
+  blockAllWriters(): Effect.Effect<void, StoreError> {
+    const all = new Footprint()
+    all.coverAll()
+    this.footprints = { reads: all, contested: all }
+    this.standing = "sharedPriority"
+    return (this.priority = new HeldPriority(this.engine)).acquireShared(all, all, 0, false)
+  }
+
+  releaseAll(): void {
+    this.releaseKeys()
+    this.leaveLine()
+    this.priority?.release()
+  }
+
+  reset(): void {
+    this.releaseAll()
+    this.standing = "optimistic"
+    this.local = this.foreign = this.lostTurns = 0
+    this.hasOutlastedTurn = false
+    this.policyStep = this.footprints = this.priority = this.place = this.lostSpots = undefined
+    this.transaction.find(NestedLimits.is)?.resetPolicies()
+  }
+}
+
+const addAttempt = (
+  reads: Footprint,
+  contested: Footprint,
+  { journal }: Attempt,
+  { keys, ranges }: OutdatedRead
+): void => {
+  for (const entry of journal.entries) if (entry.read) reads.addKey(entry.key)
+  for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
+  for (const { key } of keys) contested.addKey(key)
+  for (const { end, start } of ranges) contested.addRange(start, end)
+  contested.addWrites(journal.writes())
+}
+
+/** Whether an attempt writes a key of this range. */
+export const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
+  end === successor(start)
+    ? (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
+    : Footprint.ofTurn([{ start, end }]).overlapsWrites(journal.writes())
+
+/** Returns the contender of a transaction that has one. The cast is right, because the engine makes no others. */
+export const contenderIn = ({ contender }: RunningTransaction) => contender as Contender | undefined
+
+/** Whether a transaction lines up for hot data. Any other commits without regard to turns. */
+export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
+  // A member may be waiting for this transaction in its body, and the next turn waits for that member.
+  if (engine.isClosing || (engine.line.hasMembers && Context.get(transaction.context, IsOutside))) return false
+  const contender = contenderIn(transaction)
+  return contender === undefined
+    ? !Context.get(transaction.context, IsYielding)
+    : mayLineUp(contender.standing, contender.history)
+}
+
+/** Returns the turn in which the body of a transaction runs. */
+export const turnOf = (tx: TxView): Turn | undefined => contenderIn(asAttempt(tx).transaction)?.turn
+
+/** Whether an earlier attempt has lost to another process since the last wait. */
+export const hasLostToOtherProcess = (tx: TxView): boolean =>
+  contenderIn(asAttempt(tx).transaction)?.lostSpots !== undefined

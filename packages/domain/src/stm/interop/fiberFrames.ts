@@ -1,0 +1,54 @@
+/**
+ * Recognizes what Effect has started a fiber for, as a best effort. The guards of this folder use that to refuse shared
+ * work in a transaction, and a wait in a race.
+ *
+ * Effect does not say it: the lookup of a `Cache` has a parent and its services, just as a fiber of `Effect.all` has.
+ * So this file compares the source text of the functions on a fiber with that of sample fibers, whose kind is known
+ * (`samples.ts`, `Marks.ts`). That works in a minified bundle, too.
+ */
+import { sharedByCopies } from "../../backend/copies.ts"
+import type { SharedKind } from "./defects.ts"
+import type { AnyFiber } from "./fibers.ts"
+import { Marks, type Sample } from "./Marks.ts"
+import {
+  firstFrameOf,
+  firstObserverOf,
+  lastFrameOf,
+  type RaceKind,
+  sampleFirstFrames,
+  sampleLastFrames,
+  sampleObservers,
+  sampleStarts,
+  startOf
+} from "./samples.ts"
+
+const marksOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, missed: string) =>
+  sharedByCopies(
+    name,
+    () => new Marks<Kind>(`With this version of Effect, Weft can't notice ${missed}, and upgrade Weft.`)
+  ).add(sampler)
+
+const sharedWork =
+  "every cache or resolver that uses a transaction of its caller. Make sure that yours use Tx.outside or Tx.resolver"
+
+const firstFrames = marksOf("firstFrames", sampleFirstFrames, sharedWork)
+const lastFrames = marksOf("lastFrames", sampleLastFrames, sharedWork)
+const starts = marksOf("fiberStarts", sampleStarts, sharedWork)
+const observers = marksOf(
+  "fiberObservers",
+  sampleObservers,
+  "a transaction that waits for ever under Effect.timeout or in a race. Use the option `timeout` of Tx.transactWith there"
+)
+
+/** Returns which shared work a running fiber was started for, if any. */
+export const sharedKindOf = (fiber: AnyFiber): SharedKind | undefined => firstFrames.kindOf(firstFrameOf(fiber), fiber)
+
+/** Whether a blocked fiber waits in `Effect.request`. */
+export const waitsForRequest = (fiber: AnyFiber): boolean => lastFrames.kindOf(lastFrameOf(fiber), fiber) !== undefined
+
+/** Whether a new root fiber is the lookup of an `RcMap`. */
+export const isLookupOfRcMap = (fiber: AnyFiber, starter: AnyFiber): boolean =>
+  starts.kindOf(startOf(fiber, starter), fiber) !== undefined
+
+/** Returns the kind of race of which a fiber is a side, if any. */
+export const raceKindOf = (fiber: AnyFiber): RaceKind | undefined => observers.kindOf(firstObserverOf(fiber), fiber)

@@ -1,0 +1,41 @@
+/**
+ * The exceptions to the rule that Weft writes nothing inside a transaction of another system.
+ *
+ * A plain Weft write inside the user's SQL transaction would commit by itself, and stay after a rollback. So a store
+ * may refuse such writes (`ExternalTransactions`), and all stores refuse them inside `Effect.tx`. But Weft's own
+ * bookkeeping, such as locks and sessions, should stay after a rollback, and is allowed.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { Write } from "../../core/commits/Commit.ts"
+import type { Journal } from "../../core/commits/Journal.ts"
+import { isSystemKey } from "../../core/SystemKeys.ts"
+import { CurrentSqlTransaction } from "./CurrentSqlTransaction.ts"
+import { withoutEffectTx } from "./effectTx.ts"
+
+/**
+ * Hides the SQL transaction and the `Effect.tx` around an effect, so that the effect's writes are allowed to outlast
+ * their rollback. One that the effect begins itself is seen as usual.
+ */
+export const hideForeignTransactions = <R>(context: Context.Context<R>): Context.Context<R> =>
+  withoutEffectTx(
+    Context.getOrUndefined(context, CurrentSqlTransaction) === undefined
+      ? context
+      : Context.add(context, CurrentSqlTransaction, undefined)
+  )
+
+/**
+ * Lets an effect write inside a SQL transaction. For bookkeeping that should stay after a rollback, such as the
+ * messages of a cluster.
+ */
+export const independently = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.updateContext(self, hideForeignTransactions<R>)
+
+/**
+ * Whether a journal writes the user's data. Locks, sessions and stored schemas don't count, so a lock can be taken
+ * inside any SQL transaction.
+ */
+export const writesData = (journal: Journal): boolean => journal.writes().some((write) => !isSystemKey(keyOf(write)))
+
+const keyOf = (write: Write) =>
+  "key" in write ? write.key : "prefix" in write ? write.prefix : "start" in write ? write.start : write.from

@@ -1,0 +1,108 @@
+/**
+ * Counts the calls, conflicts, failures and times of transactions, for the reports that a process writes to its store
+ * (`Reporter.ts`). `CountedCall` is a participant. A transaction with a name has it from the start
+ * (`runTransaction.ts`), and any other one from its first conflict on (`countConflict`).
+ */
+import * as Cause from "effect/Cause"
+import type * as Clock from "effect/Clock"
+import type * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { asRange } from "../../core/keyNames.ts"
+import { isSystemKey } from "../../core/SystemKeys.ts"
+import { typeId } from "../../core/typeId.ts"
+import type { Ending, OutdatedRead } from "../kernel/Ending.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import type { Reporter } from "./Reporter.ts"
+import type { OpenCall, Tally } from "./Tally.ts"
+
+/** Most changed keys of one conflict that are counted. */
+const maxCountedKeys = 8
+
+interface Engine {
+  readonly reporter: Reporter | undefined
+  readonly clock: Clock.Clock
+}
+
+export class CountedCall implements Participant, OpenCall {
+  static readonly is = typeId(this, "CountedCall")
+  declare readonly tally: Tally
+  declare private readonly transaction: RunningTransaction
+  declare private readonly clock: Clock.Clock
+  /**
+   * How many calls the time of this call represents, because a name with many calls times only a sample of them. 0
+   * means that this call is not timed.
+   */
+  declare private readonly timeWeight: number
+  private isRunning = false
+  beganMillis = 0
+
+  constructor({ clock }: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
+    this.tally = tally
+    this.transaction = transaction
+    this.clock = clock
+    this.timeWeight = timeWeight
+  }
+
+  beforeBody(): undefined {
+    if (this.timeWeight === 0 || this.isRunning) return
+    this.isRunning = true
+    this.beganMillis = monotonicMillis(this.clock)
+    this.tally.enter(this)
+  }
+
+  /** A transaction that waits for a change is not slow, so its time begins anew. */
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+    if (_tag !== "Wait") return wait
+    this.isRunning = false
+    this.tally.leave(this)
+    return wait
+  }
+
+  /** A transaction that was interrupted has neither a result nor a time. */
+  afterEnd(exit: Exit.Exit<unknown, unknown>): void {
+    const { isRunning, tally } = this
+    if (isRunning) tally.leave(this)
+    if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
+    tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.transaction.roundTrips)
+    if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight)
+  }
+}
+
+/** Returns the counters of a transaction that the user has named, or `undefined` for any other. */
+export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions): Tally | undefined =>
+  label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
+
+/**
+ * Counts an attempt that has ended in a conflict. Conflicts on Weft's own keys are its normal work, and no user could
+ * prevent them, so these keys are left out.
+ */
+export const countConflict = (
+  engine: Engine,
+  transaction: RunningTransaction,
+  { keys, ranges }: OutdatedRead
+): void => {
+  const { reporter } = engine
+  if (reporter === undefined) return
+  const changed = [
+    ...keys.slice(0, maxCountedKeys).map(({ key }) => key),
+    ...ranges.slice(0, 1).map(({ start }) => asRange(start))
+  ]
+  const lost = changed.filter((key) => !isSystemKey(key))
+  if (lost.length > 0 && transaction.find(CountedCall.is) === undefined)
+    transaction.join(
+      new CountedCall(engine, transaction, reporter.tally("unnamed", transaction.label ?? "(no name)"), 0)
+    )
+  transaction.find(CountedCall.is)?.tally.conflict(lost)
+}
+
+/** Counts the failure of a transaction that no `CountedCall` has joined. */
+export const countFailure = (
+  { reporter }: Engine,
+  transaction: RunningTransaction,
+  cause: Cause.Cause<unknown>
+): void => {
+  if (transaction.find(CountedCall.is) === undefined) reporter?.failed(transaction.label ?? "(no name)", cause)
+}

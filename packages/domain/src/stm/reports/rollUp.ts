@@ -1,0 +1,87 @@
+/**
+ * Adds the new reports of all processes to the *history* in the store, and deletes them. The history has several
+ * *spans*, such as an hour or a day, each with *steps* of equal length. A rollup adds each report to one step of each
+ * span, and removes the steps that are too old.
+ *
+ * `Reporter.ts` does that now and then in any process of an administrator, and a server does it for its users. If two
+ * roll up at once, the store rejects one of them, so no report counts twice.
+ *
+ * This is no transaction of the engine. So it has no priority, waits for none, and is in no report itself.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { Journal } from "../../core/commits/Journal.ts"
+import type { Limits } from "../../core/commits/Limits.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as Cells from "../../core/reports/ReportCells.ts"
+import * as Stats from "../../core/reports/Stats.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+
+/** What reports need of `Engine.ts`. */
+export interface Engine extends StoreClient {
+  readonly commitJournal: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
+}
+
+/** Most reports that one commit rolls up, and most old steps of each span that it removes. */
+const reportsPerCommit = 32
+
+/**
+ * Returns the most bytes of a report or of a step. One commit of a rollup must fit into a request, although each of its
+ * reports may change a step of each span.
+ */
+export const bytesWithin = ({ requestBytes, valueBytes }: Limits): number =>
+  Math.min(Stats.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))
+
+/** Returns what reports add to each step that is still kept. */
+const bySteps = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
+  const steps = new Map<Key, Stats.Report>()
+  for (const span of Cells.allSpans) {
+    for (const report of reports) {
+      const atMillis = Cells.stepAt(span, report.atMillis)
+      if (atMillis < Cells.firstStep(span, nowMillis)) continue
+      const key = Cells.stepKey(span, atMillis)
+      // Keys may be personal data, and are kept for only a week.
+      const added = span === "days" ? report.stats.map((each) => ({ ...each, lost: [] })) : report.stats
+      steps.set(key, { atMillis, stats: [...(steps.get(key)?.stats ?? []), ...added] })
+    }
+  }
+  return [...steps]
+}
+
+/** Rolls up the oldest reports in one commit. Returns whether more reports may be left. */
+const rollUpSome = Effect.fnUntraced(function* (engine: Engine) {
+  const { backend, limits } = engine
+  const { ranges } = yield* backend.read({ keys: [], ranges: [{ ...Cells.newReports, limit: reportsPerCommit }] })
+  const entries = ranges[0]!
+  if (entries.length === 0) return false
+  const nowMillis = engine.nowMillis()
+  const steps = bySteps(
+    entries.flatMap((entry) => Cells.newReportAt(entry, nowMillis) ?? []),
+    nowMillis
+  )
+  const stored = yield* backend.read({
+    keys: steps.map(([key]) => key),
+    ranges: Cells.allSpans.map((span) => ({
+      ...Cells.stepsBetween(span, -Infinity, Cells.firstStep(span, nowMillis)),
+      limit: reportsPerCommit
+    }))
+  })
+  const journal = new Journal()
+  for (const { cell, key } of [...entries, ...stored.ranges.flat()]) {
+    journal.addRead(key, cell)
+    journal.delete(key)
+  }
+  for (const [i, [key, { atMillis, stats }]] of steps.entries()) {
+    const cell = stored.cells[i]
+    const before = (cell && Stats.fromValue(cell.value))?.stats ?? []
+    journal.addRead(key, cell)
+    journal.set(key, Stats.toValue({ atMillis, stats: [...before, ...stats] }, bytesWithin(limits)))
+  }
+  journal.add(Cells.rollupsKey, 1)
+  return (yield* engine.commitJournal(journal)) !== undefined && entries.length === reportsPerCommit
+})
+
+/** Rolls up until no report is left, or another process does the same. Costs one read if there is none. */
+export const rollUp = (engine: Engine): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(rollUpSome(engine), (isMore) => (isMore ? rollUp(engine) : Effect.void))

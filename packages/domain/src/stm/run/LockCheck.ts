@@ -1,0 +1,52 @@
+/**
+ * Keeps the body of a transaction from running under a lock that is lost. `LockFences.ts` lists the locks that a fiber
+ * holds, and `runTransaction.ts` adds this participant if there are any.
+ *
+ * A held lock has a *record*, a cell that exists until the lock is released or lost. Each attempt reads the records
+ * first. They are then in its read set, so its commit also fails if a lock is lost meanwhile.
+ */
+import * as Effect from "effect/Effect"
+import { concat } from "../../core/commits/Reads.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import type { Participant, Work } from "../kernel/Participant.ts"
+import { type Fence, firstLost } from "./LockFences.ts"
+
+/** Joins each transaction that runs under locks of its store. */
+export class LockCheck implements Participant {
+  private readonly fences: ReadonlyArray<Fence>
+
+  constructor(fences: ReadonlyArray<Fence>) {
+    this.fences = fences
+  }
+
+  /**
+   * Reads the records of the locks. A single round trip fetches them and the first reads of a lone operation. If a record
+   * is gone, the body does not run. The fiber is interrupted instead, and the lock's guard reports the loss.
+   */
+  beforeBody(attempt: Attempt): Work {
+    const { fences } = this
+    const ofBody = attempt.transaction.directOperation?.firstReads
+    const check = Effect.suspend(() =>
+      attempt.performAlone({
+        firstReads:
+          ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ recordKey }) => recordKey), ranges: [] })),
+        opening: undefined,
+        run: (tx) => firstLost(tx, fences)
+      })
+    )
+    return Effect.flatMap(check, (lost) => (lost === undefined ? Effect.void : stopWithout(lost)))
+  }
+}
+
+const stopWithout = (lost: Fence): Effect.Effect<never> => {
+  if (lost.isReleased())
+    return Effect.die(
+      new Error(
+        "A transaction ran under a lock that was already released. Wait for fibers forked under a lock before it is released."
+      )
+    )
+  lost.markLost()
+  // `markLost` makes the guard interrupt the lock's holder. But that interruption reaches neither a finalizer nor a
+  // detached fiber, and this fiber may be either. So the fiber interrupts itself.
+  return Effect.interrupt
+}

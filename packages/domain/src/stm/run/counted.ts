@@ -1,0 +1,73 @@
+/**
+ * Lets collections count their work, such as the handlers of queues and subscriptions, for the reports of this process
+ * (`Reporter.ts`). A `Tally` has the counters of one name.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Scope from "effect/Scope"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { engineIn } from "../engine/Engine.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import type { Reporter } from "../reports/Reporter.ts"
+import type { Tally } from "../reports/Tally.ts"
+
+export const reporterOf = (tx: TxView): Reporter | undefined => engineIn(tx).reporter
+
+/** Counts how a call has ended. An interruption is no call. Returns whether it has counted. */
+export const countExit = (tally: Tally, exit: Exit.Exit<unknown, unknown>): boolean => {
+  const cause = Exit.isFailure(exit) ? exit.cause : undefined
+  if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return false
+  tally.call(cause)
+  return true
+}
+
+interface Handled {
+  readonly name: string
+  readonly store: StoreKey<any>
+}
+
+/** Begins the handling of an item, and returns the function that ends it. */
+const begin = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
+  const engine = Context.getOrUndefined(context, store)?.engine
+  if (engine?.reporter === undefined) return undefined
+  const tally = engine.reporter.part("handler", name, subscription)
+  const call = { beganMillis: monotonicMillis(engine.clock) }
+  tally.enter(call)
+  return (exit: Exit.Exit<unknown, unknown>): undefined => {
+    tally.leave(call)
+    if (countExit(tally, exit)) tally.time(monotonicMillis(engine.clock) - call.beganMillis)
+  }
+}
+
+/** Counts a handler of a queue, or of a subscription. */
+export const countedHandler = <A, E, R>(
+  collection: Handled,
+  handler: () => Effect.Effect<A, E, R>,
+  subscription?: string
+): Effect.Effect<A, E, R> =>
+  Effect.suspend(() => {
+    let end: ReturnType<typeof begin>
+    const begun = Effect.withFiber(({ context }) => {
+      end = begin(context, collection, subscription)
+      return handler()
+    })
+    return Effect.onExitPrimitive(begun, (exit) => end?.(exit))
+  })
+
+/**
+ * Counts the time for which a scope holds a leased item, as if it were a handler. Call it in an uninterruptible region.
+ * Returns an effect that counts the handler as successful before the scope ends.
+ */
+export const countLease = (collection: Handled): Effect.Effect<Effect.Effect<void>, never, Scope.Scope> =>
+  Effect.withFiber(({ context }) => {
+    let end = begin(context, collection)
+    const endOnce = (exit: Exit.Exit<unknown, unknown>) =>
+      Effect.sync(() => {
+        end?.(exit)
+        end = undefined
+      })
+    return Effect.as(Effect.addFinalizer(endOnce), endOnce(Exit.void))
+  })

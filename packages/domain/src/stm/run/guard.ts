@@ -1,0 +1,39 @@
+/**
+ * Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems.
+ *
+ * This is the `Guard` that the kernel calls at the start of each body, before each use of the attempt, and after each
+ * write. It connects the kernel, which imports nothing of `interop/`, with the checks in that folder.
+ */
+import * as Context from "effect/Context"
+import { invalidInput } from "../../backend/errors.ts"
+import { isInEffectTx, writeInEffectTx } from "../interop/effectTx.ts"
+import { refuseSharedWork } from "../interop/sharedWork.ts"
+import { writesData } from "../interop/strayWrites.ts"
+import { supervise, withGuards } from "../interop/supervisor.ts"
+import { engineIn } from "../engine/Engine.ts"
+import type { Guard } from "../kernel/EngineParts.ts"
+import { Transaction } from "../kernel/Transaction.ts"
+import { InWorkflow } from "./inWorkflow.ts"
+import { withObservedClock } from "./lifetime.ts"
+
+export const guard: Guard = {
+  enter: (attempt) => {
+    const { context, fiber } = attempt.transaction
+    const engine = engineIn(attempt)
+    // A new supervisor makes Effect compute the fiber's `cache` again, so successive transactions of a caller share this
+    // context. A `WeakMap` of all callers would cost more than it saves.
+    if (engine.lastContexts?.ofCaller !== context)
+      engine.lastContexts = { ofCaller: context, ofBody: withGuards(withObservedClock(context), fiber) }
+    supervise(fiber)
+    fiber.setContext(Context.add(engine.lastContexts.ofBody, Transaction, attempt))
+  },
+  refuseUse: refuseSharedWork,
+  // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
+  refuseWrite: ({ context }, { engine, journal, transaction }) => {
+    const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
+    if (error !== undefined) return writesData(journal) ? error : undefined
+    const inWorkflow = Context.get(context, InWorkflow)
+    const why = inWorkflow && writesData(journal) ? inWorkflow() : undefined
+    return why === undefined ? undefined : invalidInput(why)
+  }
+}

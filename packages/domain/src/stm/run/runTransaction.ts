@@ -1,0 +1,182 @@
+/**
+ * Starts a transaction, with what surrounds all its attempts: its span, its time limit, its first participants
+ * and its cleanup. `RunLoop.ts` runs the attempts.
+ */
+import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { IsPatient } from "../../backend/Outages.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
+import { noteStoreUser } from "../interop/sharedWork.ts"
+import { CountedCall, countFailure, tallyOf } from "../reports/CountedCall.ts"
+import { eventually, hasTakenEffect } from "./eventually.ts"
+import { LockCheck } from "./LockCheck.ts"
+import { Fences, fencesOf } from "./LockFences.ts"
+import type { InterruptedCommit } from "../commits/commitAsync.ts"
+import { type Engine, engineIn } from "../engine/Engine.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import type { OperationEffect } from "../kernel/OperationSpec.ts"
+import { RunLoop } from "../kernel/RunLoop.ts"
+import { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import { attemptOf, engineOf, inAttempt, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
+import { guard } from "./guard.ts"
+import { nestedTransaction } from "./nestedTransaction.ts"
+import { runInOneStep } from "./runInOneStep.ts"
+import { LastWait } from "../contention/LastWait.ts"
+import { withTimeout, type Progress } from "./timeLimit.ts"
+
+export { attemptOf, isInTransaction } from "./currentAttempt.ts"
+
+const noOptions: TransactOptions = {}
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/** The errors and services of a transaction depend on its options. The signatures in `Tx.ts` compute them. */
+type AnyEffect = Effect.Effect<any, any, any>
+
+/**
+ * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,
+ * which needs no new context.
+ */
+export const runAlone = (
+  spec: OperationEffect<unknown>,
+  engine: Engine,
+  fiber: AnyFiber,
+  options: TransactOptions = noOptions
+): AnyEffect =>
+  (engine.sync === undefined ? undefined : runInOneStep(spec, engine, fiber, options)) ??
+  transactOn(spec, engine, fiber, options, spec)
+
+/** Runs `self` as a transaction, or as a part of the current one. */
+export const transact = (self: AnyEffect, store: StoreKey<any>, options: TransactOptions): AnyEffect =>
+  Effect.withFiber((fiber: AnyFiber): AnyEffect => {
+    const engine = engineOf(fiber, store)
+    const refused = refuseOtherVersion(engine)
+    if (refused !== undefined) return refused
+    const attempt = attemptOf(fiber)
+    if (attempt === undefined) {
+      const { label } = options
+      if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
+      const traced = Effect.withFiber((inner: AnyFiber) => start(self, engine, inner, options))
+      return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
+    }
+    if (attempt.engine !== engine)
+      return inOtherEngine(
+        transact(self, store, options),
+        options.label ?? "Tx.transact",
+        store,
+        engine,
+        engineIn(attempt),
+        attempt
+      )
+    return nestedTransaction(self, attempt, fiber, options)
+  })
+
+/**
+ * Whether a tracer collects spans. Without a tracer no span is made, because a span costs more than a transaction in
+ * memory.
+ */
+export const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
+
+const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
+  options.timeout === undefined
+    ? transactOn(self, engine, fiber, options)
+    : runWithTimeLimit(self, engine, options, options.timeout)
+
+/** Runs a transaction with a time limit. Its attempts run in a fiber of their own. */
+const runWithTimeLimit = (
+  self: AnyEffect,
+  engine: Engine,
+  options: TransactOptions,
+  timeout: Duration.Input
+): AnyEffect => {
+  const progress: Progress = { transaction: undefined, lastWait: undefined }
+  const run = Effect.withFiber((fiber: AnyFiber) => transactOn(self, engine, fiber, options, undefined, progress))
+  const onAbandoned = Effect.suspend(() => {
+    const interrupted = progress.transaction && engine.interruptedCommits.get(progress.transaction)
+    return interrupted === undefined ? Effect.void : requeueInterrupted(engine, interrupted)
+  })
+  return withTimeout(run, { timeout, label: options.label, progress, tally: tallyOf(engine, options), onAbandoned })
+}
+
+/**
+ * Adds the participants that are needed from the first attempt on. Other participants join when an operation needs
+ * them.
+ */
+const addParticipants = (engine: Engine, transaction: RunningTransaction): void => {
+  const { context, options } = transaction
+  const tally = tallyOf(engine, options)
+  if (tally !== undefined) transaction.join(new CountedCall(engine, transaction, tally, tally.begin()))
+  const fences = fencesOf(context, engine)
+  if (fences.length > 0) transaction.join(new LockCheck(fences))
+  if (engine.audit !== undefined) transaction.join(engine.audit.participantOf(context))
+  if (options.participant !== undefined) transaction.join(options.participant)
+}
+
+const transactOn = (
+  self: AnyEffect,
+  engine: Engine,
+  fiber: AnyFiber,
+  options: TransactOptions,
+  operation?: OperationEffect<unknown>,
+  progress?: Progress
+): AnyEffect => {
+  noteStoreUser(fiber)
+  const transaction = new RunningTransaction(engine, guard, fiber, options, operation)
+  if (progress !== undefined) {
+    progress.transaction = transaction
+    progress.lastWait = LastWait.of(transaction)
+  }
+  if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
+  addParticipants(engine, transaction)
+  // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
+  // skip the cleanup, and leave the attempt open.
+  const begin = () => new RunLoop(transaction, self).begin()
+  const first =
+    options.isExclusive === undefined
+      ? Effect.suspend(begin)
+      : Effect.flatMap(engine.contenderOf(transaction).blockAllWriters(), begin)
+  return Effect.onExitPrimitive(first, (exit) => {
+    transaction.end(exit)
+    if (exit._tag === "Failure") {
+      countFailure(engine, transaction, exit.cause)
+      // A transaction with a time limit (`progress`) does not requeue here, because its caller may still get what the
+      // commit has taken. `runWithTimeLimit` requeues the items if the caller doesn't.
+      const interrupted = progress === undefined ? engine.interruptedCommits.get(transaction) : undefined
+      if (interrupted !== undefined) return requeueInterrupted(engine, interrupted)
+    }
+    return options.label !== undefined && isTraced(fiber)
+      ? Effect.annotateCurrentSpan("weft.attempts", transaction.number)
+      : undefined
+  })
+}
+
+/**
+ * Requeues the items that a commit took, because its caller was interrupted and will never get them. Does nothing if
+ * the commit did not take effect.
+ */
+const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
+  let isRefused = false
+  const requeue = (part: TakenItems) => {
+    const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
+    return Effect.withFiber(
+      // The cast is right: the requeue needs nothing from the context.
+      (fiber: AnyFiber) =>
+        transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
+    ).pipe(Effect.provideService(Fences, []))
+  }
+  const requeueEventually = (part: TakenItems) =>
+    eventually(
+      engine,
+      Effect.flatMap(hasTakenEffect(engine, pending), (hasTaken) =>
+        hasTaken && !isRefused ? requeue(part) : Effect.void
+      ),
+      Context.empty()
+    )
+  // A transaction of several operations may have taken more than one commit can write back.
+  const parts = splitTaken(taken, engine.limits.requestBytes)
+  return Effect.uninterruptible(Effect.forEach(parts, requeueEventually, { discard: true }))
+}

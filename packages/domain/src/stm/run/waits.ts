@@ -1,0 +1,31 @@
+/**
+ * Helpers for the operations of collections that wait for a change, such as the `take` of a queue. The plain way to
+ * wait is to throw `retry` (`kernel/TxView.ts`).
+ */
+import { fencesOf } from "./LockFences.ts"
+import { engineIn } from "../engine/Engine.ts"
+import { asAttempt } from "../kernel/Attempt.ts"
+import { retry, type TxView } from "../kernel/TxView.ts"
+import { QueuedWait } from "../waiting/WaitQueues.ts"
+
+/** Whether the attempt before this one waited for a change (`retry`). */
+export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastEnding?._tag === "Wait"
+
+/** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
+export const mayWait = (tx: TxView): boolean => !asAttempt(tx).transaction.isOneOperation
+
+/**
+ * Waits like `retry`, in a queue of all operations with the same `waitsFor`, such as all takers of one collection.
+ * Waking them all for a single item would only make them conflict. So if the operation is a transaction of its own, a
+ * change wakes only the first operation in the queue. The next is woken when the first has succeeded.
+ */
+export const waitInQueue = (tx: TxView, waitsFor: object): never => {
+  const { transaction } = asAttempt(tx)
+  const engine = engineIn(tx)
+  // In a wait queue, a transaction sees no change until it is the first. A body of several operations may also wait for
+  // something else, and a transaction under a lock must notice the loss of the lock.
+  const mayQueue = transaction.isOneOperation && fencesOf(transaction.context, engine).length === 0
+  if (mayQueue && transaction.find(QueuedWait.is) === undefined)
+    transaction.join(new QueuedWait(engine.waitQueues, waitsFor))
+  throw retry
+}

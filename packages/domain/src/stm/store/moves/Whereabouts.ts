@@ -1,0 +1,272 @@
+/**
+ * Finds out where a store is, and opens the place to which it moves (docs/internals/MOVES.md).
+ *
+ * A *mover* is the program that copies the store to a new place, the *target*. It announces each step in the *fence*, a
+ * cell of the old place (`core/MoveCells.ts`). A *look* is one read of the fence, and what the process does about it.
+ * `Forwarding.ts` asks for a look only when a reply gives a reason: it is from another epoch, or the fence has changed.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Scope from "effect/Scope"
+import * as Semaphore from "effect/Semaphore"
+import { Backend } from "../../../backend/Backend.ts"
+import { closedError, isOutage, unavailable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import { inBackground } from "../../../backend/time/timers.ts"
+import type { ReadCheck, Write } from "../../../core/commits/Commit.ts"
+import { epochOf, type Version } from "../../../core/commits/Version.ts"
+import * as Cells from "../../../core/MoveCells.ts"
+import { type LostCommits, type Origin, originKey, originOf } from "../../../core/StoreIdentity.ts"
+import { restoreMarker } from "../../../core/SystemKeys.ts"
+import { jsonValue } from "../../../core/values/JsonValue.ts"
+import { Owner } from "../../reports/ProcessName.ts"
+import { DirectWriter } from "./DirectWriter.ts"
+import { placeOf, reportLostCommits } from "./identityCells.ts"
+import { Places } from "./Places.ts"
+
+/** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers go on sooner than that. */
+const maxWaitMillis = 15_000
+
+/**
+ * In milliseconds: the time between two reads of the fence while a call waits, and between two tries to open a target.
+ */
+const pollMillis = 25
+const reopenMillis = 1_000
+
+/** How long a process that ends tries to withdraw its objection to a move (`answerRollCall`), in milliseconds. */
+const withdrawMillis = 1_000
+
+/** One backend in which the store is or was. */
+export class Place {
+  readonly backend: Backend["Service"]
+  /**
+   * Set if this process has followed a move to this place: the place before, the mover, and the version at which the
+   * store arrived here.
+   */
+  readonly origin: { readonly place: Place; readonly mover: string; readonly arrivedAt: Version } | undefined
+  /**
+   * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place,
+   * so all reads in the epoch of this version are current.
+   */
+  readableAt: Version = -1
+  /** The condition that the fence has not changed since it was last seen to allow writes. */
+  check: ReadCheck = { key: Cells.fence, version: 0 }
+  /** The last loss of commits that the backend has reported. */
+  loss: LostCommits | undefined
+
+  constructor(backend: Backend["Service"], origin?: Place["origin"]) {
+    this.backend = backend
+    this.origin = origin
+    this.loss = placeOf(backend).loss
+  }
+
+  /**
+   * Returns a loss of commits that is new since the last look: one that the backend has noticed, or a restore that has
+   * replaced the data. `filled` is the store's record of the last move or restore into this place.
+   */
+  takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
+    const { loss } = placeOf(this.backend)
+    if (loss !== this.loss) return (this.loss = loss)
+    if (filled?.hasReplaced !== true || this.readableAt < 0) return undefined
+    const isSince = epochOf(this.readableAt) < filled.epoch && filled.epoch <= epochOf(version)
+    return isSince ? { kind: "wentBack" } : undefined
+  }
+
+  get firstEpoch(): number {
+    return epochOf(this.origin?.arrivedAt ?? 0)
+  }
+
+  /**
+   * Whether a reply at `version` can be trusted: it is from the very epoch in which the store was seen to be here. An
+   * earlier epoch is not enough, because the store may have been in another place then, and have moved back since.
+   */
+  isReadable(version: Version): boolean {
+    return epochOf(version) === epochOf(this.readableAt)
+  }
+}
+
+/**
+ * What a look at the fence has found. `open`: reads and writes may go on. `fenced`: only reads may. `moved`: the mover
+ * has not opened the next place yet.
+ */
+type Found = "open" | "fenced" | "moved"
+
+/**
+ * Makes the error for a process that can't open the target. Until the store has been handed over, calls still succeed,
+ * and the target would refuse a process that restarts with its address. So the advice differs.
+ */
+const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
+  unavailable(
+    state !== "moved"
+      ? `The store is about to move to "${name}", and this process could not follow. Add that place to its configuration. ${why}`
+      : `The store has moved to "${name}", and this process can't follow. Nothing was read or written. ` +
+          `Add that place to the configuration of the process, or restart it with the new address. ${why}`,
+    { code: "Moved" }
+  )
+
+const moverIsGone = (): StoreError =>
+  unavailable(
+    `The store is being moved, and the mover has not handed it over in ${maxWaitMillis} ms. Nothing was read or written. ` +
+      "If `weft move` was stopped, run it again, or cancel the move"
+  )
+
+export class Whereabouts {
+  place: Place
+  /**
+   * Set while the store is not at the address that this process was configured with. `mover` has taken it away from
+   * that address, and `name` is where it is now.
+   */
+  away: { readonly mover: string; readonly name: string } | undefined
+  private readonly scope: Scope.Scope
+  private readonly context: Context.Context<never>
+  private readonly onMove: () => void
+  private looking: Fiber.Fiber<Found, StoreError> | undefined
+  /** The target of the last move that this process has heard of, until it goes there. */
+  private target:
+    | { readonly mover: string; readonly backend: Backend["Service"]; readonly scope: Scope.Closeable }
+    | undefined
+  private readonly targetLock = Semaphore.makeUnsafe(1)
+
+  constructor(backend: Backend["Service"], scope: Scope.Scope, context: Context.Context<never>, onMove: () => void) {
+    this.place = new Place(backend)
+    this.scope = scope
+    this.context = context
+    this.onMove = onMove
+  }
+
+  /** Reads the fence until `isDone`. Fails if the process can't follow, or after `maxWaitMillis`. */
+  lookUntil(isDone: (found: Found) => boolean): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const clock = Context.get(this.context, Clock.Clock)
+      const endMillis = monotonicMillis(clock) + maxWaitMillis
+      // The first look may have begun before the caller got its reply, so the second follows at once.
+      for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
+        const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
+        if (Exit.hasInterrupts(exit)) return yield* closedError()
+        if (isDone(yield* exit)) return
+      }
+      return yield* moverIsGone()
+    })
+  }
+
+  /**
+   * Starts a look, or returns the one that is running. A look has a fiber of its own. Otherwise, if its callers had
+   * short time limits, it would never finish opening the target.
+   */
+  private sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
+    if (this.looking !== undefined && this.looking.pollUnsafe() === undefined) return this.looking
+    const look = delayMillis === 0 ? this.look : Effect.delay(this.look, delayMillis)
+    return (this.looking = Fiber.runIn(Effect.runForkWith(this.context)(look), this.scope))
+  }
+
+  private readonly look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
+    const { place } = this
+    const { cells, version } = yield* place.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
+    const [cell, origin] = cells
+    const fence = Cells.fenceOf(cell)
+    if (fence?.state === "moved") return yield* this.follow(fence)
+    const loss = place.takeLostCommits(originOf(origin), version)
+    if (loss !== undefined) yield* reportLostCommits(place.backend, loss, version)
+    place.readableAt = version
+    if (fence?.state === "fenced") return "fenced"
+    if (fence?.state === "copying" && cell!.version !== place.check.version)
+      yield* this.answerRollCall(fence, cell!.version, version)
+    place.check = { key: Cells.fence, version: cell?.version ?? 0 }
+    return "open"
+  })
+
+  /** Goes to the next place, if the mover has opened it. The store may have left that one, too. */
+  private follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const { arrival, backend } = yield* this.reach(fence)
+      if (arrival === undefined) return "moved"
+      this.target = undefined
+      this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
+      const { mover } = this.away ?? fence
+      // A move back names the mover whose move it `undoes`. If that is the mover that took the store from this
+      // process's address, the store is at that address again.
+      this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
+      this.onMove()
+      yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
+      return yield* this.look
+    })
+  }
+
+  /**
+   * Opens the target of a move. This process may have a wrong address under the target's name. So the place must prove
+   * that it is the target, by a cell of this very mover: its *arrival* once the move is complete, or its restore marker
+   * before that.
+   */
+  private reach(fence: Cells.Fence) {
+    return Effect.gen({ self: this }, function* () {
+      if (this.target?.mover !== fence.mover) yield* Effect.andThen(this.closeTarget, this.openTarget(fence))
+      const { backend } = this.target!
+      const { cells } = yield* backend.read({ keys: [Cells.arrivalKey(fence.mover), restoreMarker], ranges: [] })
+      const [arrival, marker] = cells
+      if (arrival !== undefined || Cells.claimOf(marker)?.mover === fence.mover) return { arrival, backend }
+      yield* this.closeTarget
+      return yield* cantFollow(fence, "It has another store under that name.")
+    }).pipe(this.targetLock.withPermit)
+  }
+
+  private openTarget(fence: Cells.Fence): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const layerOf = yield* Places
+      if (layerOf === undefined) return yield* cantFollow(fence, "It needs `Backends.layer` or `Move.Places`.")
+      const scope = yield* Scope.fork(this.scope)
+      const layer = Layer.fresh(Layer.suspend(() => layerOf(fence.name)))
+      const built = yield* Layer.buildWithScope(layer, scope).pipe(
+        Effect.onError(() => Scope.close(scope, Exit.void)),
+        Effect.catchCause((cause) => Effect.fail(cantFollow(fence, String(Cause.squash(cause)))))
+      )
+      this.target = { mover: fence.mover, backend: Context.get(built, Backend), scope }
+    })
+  }
+
+  private readonly closeTarget: Effect.Effect<void> = Effect.suspend(() => {
+    const target = this.target
+    this.target = undefined
+    return target === undefined ? Effect.void : Scope.close(target.scope, Exit.void)
+  })
+
+  /**
+   * Answers the *roll call*, by which a mover learns whether all processes can follow. This stores an *objection* to
+   * the move, and withdraws it when this process has opened the target. The objection is written before the next commit
+   * of this process. So once the mover has seen a heartbeat, it knows that the process has answered.
+   */
+  private answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const { place } = this
+      const writer = yield* DirectWriter.make(place.backend)
+      const key = Cells.objectionKey(writer.client)
+      const process = (yield* Owner) ?? writer.client
+      const write = (only: Write) =>
+        writer.commit({ base, reads: [{ key: Cells.fence, version: fenceVersion }], writes: [only] })
+      const object = (hasFailed: boolean) => write({ _tag: "Set", key, value: jsonValue({ process, hasFailed }) })
+      // A process that may only read can't object, and must still go on.
+      yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
+      const untilReached = Effect.gen({ self: this }, function* () {
+        for (let tries = 1; this.place === place && place.check.version <= fenceVersion; tries++) {
+          const reached = yield* Effect.result(this.reach(fence))
+          if (reached._tag === "Success") return
+          // The first failure may be a short outage, so only the second is reported.
+          if (tries === 2)
+            yield* Effect.andThen(Effect.logWarning(reached.failure.message), Effect.ignore(object(true)))
+          yield* inBackground(Effect.sleep(reopenMillis))
+        }
+      })
+      const withdraw = Effect.ignore(write({ _tag: "Delete", key }))
+      yield* untilReached.pipe(
+        Effect.andThen(withdraw),
+        Effect.onInterrupt(() => Effect.timeoutOption(withdraw, withdrawMillis)),
+        Effect.forkIn(this.scope, { startImmediately: true })
+      )
+    })
+  }
+}

@@ -1,0 +1,48 @@
+/** Reads which store a backend has, and records that it has lost commits (`core/StoreIdentity.ts`). */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../../backend/Backend.ts"
+import { lossWarning } from "../../../backend/identityMessages.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { storeNow } from "../../../backend/time/storeTime.ts"
+import type { Version } from "../../../core/commits/Version.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { type Found, type LostCommits, lossKey, originKey, originOf, type Place } from "../../../core/StoreIdentity.ts"
+import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import { DirectWriter } from "./DirectWriter.ts"
+
+type Service = Backend["Service"]
+
+/** Stands in for a backend without `place`. Only their versions tell such places apart. */
+const nameless: Place = { name: "" }
+
+export const placeOf = (backend: Service): Place => backend.place?.() ?? nameless
+
+/**
+ * Reads what identifies the store that a backend has now. `first` has further keys to put at the front of the read. If
+ * the first is the fence of moves, `Forwarding.ts` neither follows a move nor waits for one.
+ */
+export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
+  Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
+    place: placeOf(backend),
+    origin: originOf(cells.at(-1)),
+    version
+  }))
+
+/** How long the call that has noticed a loss waits for its record, in milliseconds. */
+const recordMillis = 2_000
+
+/** Logs a loss, and records it unless the store refuses that. `base` is a version of the present epoch. */
+export const reportLostCommits = (backend: Service, loss: LostCommits, base: Version): Effect.Effect<void> =>
+  Effect.gen(function* () {
+    yield* Effect.logWarning(lossWarning(loss))
+    const writer = yield* DirectWriter.make(backend)
+    const value = jsonValue({ kind: loss.kind, atMillis: yield* storeNow(backend) })
+    yield* writer.commit({ base, reads: [], writes: [{ _tag: "Set", key: lossKey, value }] })
+  }).pipe(Effect.timeoutOption(recordMillis), Effect.ignore)
+
+/** Returns what `reportLostCommits` has last recorded. */
+export const lastLostCommits = (backend: Service) =>
+  Effect.map(
+    backend.read({ keys: [lossKey], ranges: [] }),
+    ({ cells: [cell] }) => cell && (jsonOf(cell.value) as LostCommits & { readonly atMillis: number })
+  )

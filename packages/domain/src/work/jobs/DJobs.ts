@@ -1,0 +1,219 @@
+/**
+ * `DJobs`: a job queue in a store. Workers in any number of processes run its jobs, and retry those that fail.
+ *
+ * ```ts
+ * const mails = DJobs.make("mails", { value: Mail })
+ *
+ * // Anywhere, also in the transaction that the mail is about.
+ * yield* mails.add({ to: "ada@example.org", text: "Welcome" })
+ * yield* mails.add(reminder, { delay: "3 days", id: `remind ${user.id}` })
+ * yield* mails.repeat("digest", Cron.parseUnsafe("0 7 * * *", "Europe/Berlin"), digest)
+ *
+ * // In as many processes as you like.
+ * yield* mails.worker((mail) => send(mail), { concurrency: 10 })
+ * ```
+ *
+ * Jobs start in the order of their priority, then of the time since which they can start. The store's clock decides.
+ * If the store has none, keep the clocks of your processes synchronized.
+ *
+ * A job runs at least once. To store its result exactly once, call `run.complete` in the transaction that stores it.
+ *
+ * Conflicts: `add` reads nothing, or the job with its id. Workers don't conflict, because the store chooses their
+ * jobs. With `maxActive` or `rateLimit`, and in `process`, a take reads the first jobs and conflicts with other takes.
+ */
+import type * as Duration from "effect/Duration"
+import * as Schema from "effect/Schema"
+import { millisOption } from "../../backend/input/durations.ts"
+import type { Hint, SchemaHint } from "../../backend/input/hints.ts"
+import { wholeOption } from "../../backend/input/numbers.ts"
+import { codecOf, Collection } from "../../data/collections/base/Collection.ts"
+import { withDescription } from "../../data/collections/base/Description.ts"
+import { checkFeatures } from "../../data/collections/base/features.ts"
+import { KeyOf } from "../../data/schema/Key.ts"
+import type { Migration } from "../../data/schema/SchemaRegistry.ts"
+import type { Store } from "../../stm/store/Store.ts"
+import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { Transaction } from "../../stm/kernel/Transaction.ts"
+import { RowCodec } from "./inbox/RowCodec.ts"
+import { JobsImpl } from "./JobsImpl.ts"
+import { JobLimits } from "./stored/limits/JobLimits.ts"
+import { finiteMillis } from "./stored/newJob.ts"
+import type { OutputKind } from "./stored/outputs/OutputCells.ts"
+import { makeOutputs } from "./stored/outputs/Outputs.ts"
+import { jobExaminer, prepareJobRewrite } from "./stored/rewriteJobs.ts"
+import { JobStates } from "./stored/states/JobStates.ts"
+import type { DJobs } from "./types/JobTypes.ts"
+import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
+import { type DeathHandler, OnDead } from "./worker/OnDead.ts"
+
+export type {
+  Added,
+  AddOptions,
+  JobChange,
+  JobOptions,
+  NewJob,
+  OnChildFailure,
+  OnDuplicate,
+  SqlCall
+} from "./types/AddTypes.ts"
+export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
+export { NoJobResult } from "./types/NoJobResult.ts"
+export type { DeclaredSchedule, JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
+export {
+  type Child,
+  type DJobs,
+  type FinishedState,
+  type Failure,
+  type Job,
+  type JobEvent,
+  JobLost,
+  type JobRef,
+  JobTimedOut,
+  type Run,
+  type State,
+  type WorkerOptions
+} from "./types/JobTypes.ts"
+export type { BatchHandler, BatchOptions } from "./types/BatchTypes.ts"
+export type { Controls, JobGroup, Limits } from "./types/ControlTypes.ts"
+export { reportMetrics } from "./operations/reportMetrics.ts"
+export { migration, type Migration } from "../../data/schema/SchemaRegistry.ts"
+
+export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C = unknown> {
+  readonly value: S & SchemaHint
+  /** Keeps the results of handlers in completed jobs. A result is stored as JSON. */
+  readonly result?: (Schema.Codec<B, unknown> & SchemaHint) | undefined
+  /** Errors of handlers that fit it keep their type and their fields in `failures`. They are stored as JSON. */
+  readonly error?: (Schema.Codec<F, unknown> & SchemaHint) | undefined
+  /** What a handler saves with `run.saveCheckpoint`, so that the next attempt goes on there. It is stored as JSON. */
+  readonly checkpoint?: (Schema.Codec<C, unknown> & SchemaHint) | undefined
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
+   * Default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
+   *
+   * A function chooses the schedule for each job: `(value, { id, name }) => schedule`.
+   *
+   * The state of a schedule can't be stored. So each process keeps it in memory, and advances the schedule by one step
+   * for each failure. If a job has failed in other processes before, this process first runs the steps that it has
+   * missed (up to 10,000). The input of these steps is the latest error, and what they log is dropped.
+   */
+  readonly retry?: Retry<S["Type"]> | undefined
+  /**
+   * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is
+   * a transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
+   *
+   * Any worker or call of `process` may run it. For workers in the clients of a server, the server runs it. If it fails
+   * or takes 10 seconds, it runs again after a backoff of a second to an hour, until it succeeds. Each death costs a
+   * commit, and a copy of the job's value.
+   */
+  readonly onDead?: DeathHandler<S["Type"], NoInfer<Id> | Transaction> | undefined
+  /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
+  readonly maxActive?: number | undefined
+  /**
+   * Starts at most `max` jobs within any period of the length `per`, over all processes. A job counts as started when a
+   * worker takes it. Its handler begins a few round trips later. Default: unlimited.
+   */
+  readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
+  /**
+   * How long completed jobs are kept. Default: forever if you set `maxCompleted`, otherwise one day if you set
+   * `result`, otherwise not at all.
+   */
+  readonly keepCompleted?: Duration.Input | undefined
+  /** How long dead jobs are kept. Default: forever. */
+  readonly keepDead?: Duration.Input | undefined
+  /** How long cancelled jobs are kept. Default: one day. */
+  readonly keepCancelled?: Duration.Input | undefined
+  /**
+   * How many completed, dead and cancelled jobs are kept. A worker removes the oldest ones beyond that within a quarter
+   * of its lease, and `process` within a minute. Default: unlimited.
+   */
+  readonly maxCompleted?: number | undefined
+  readonly maxDead?: number | undefined
+  readonly maxCancelled?: number | undefined
+  /**
+   * How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited.
+   */
+  readonly timeout?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+  /** Convert the results, errors and checkpoints of earlier Schemas, as `migrations` does for values. */
+  readonly resultMigrations?: ReadonlyArray<Migration<any, NoInfer<B>>> | undefined
+  readonly errorMigrations?: ReadonlyArray<Migration<any, NoInfer<F>>> | undefined
+  readonly checkpointMigrations?: ReadonlyArray<Migration<any, NoInfer<C>>> | undefined
+}
+
+const keepCountOptions = [
+  ["completed", "maxCompleted"],
+  ["dead", "maxDead"],
+  ["cancelled", "maxCancelled"]
+] as const
+
+/**
+ * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
+ * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
+ * workers have it. `setLimits` changes the limits for all processes at once.
+ *
+ * @example
+ * ```ts run
+ * import { Console, Effect, Schedule, Schema } from "effect"
+ * import { DJobs, Store } from "@weft/domain"
+ *
+ * const mails = DJobs.make("mails", {
+ *   value: Schema.Struct({ to: Schema.String }),
+ *   retry: Schedule.exponential("1 second"),
+ *   timeout: "30 seconds"
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* mails.add({ to: "ada@example.org" })
+ *   yield* mails.process(({ to }) => Console.log("mail to", to)) // => mail to ada@example.org
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown, C = unknown>(
+  name: string,
+  options: Hint<"For capacity or timeToLive, use DQueue.make"> & MakeOptions<S, B, Id, F, C>
+): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F, C> => {
+  checkFeatures("DJobs.make", options, ["migrations", "retry", "timeout"])
+  const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options
+  const label = `job queue ${JSON.stringify(name)}`
+  const ids = new KeyOf<string>(Schema.String, label)
+  const value = codecOf(options.value)
+  const outputsOf = (kind: OutputKind) =>
+    makeOutputs<any>(options[kind], { name, store, kind, migrations: options[`${kind}Migrations`] })
+  const outputs = { result: outputsOf("result"), error: outputsOf("error"), checkpoint: outputsOf("checkpoint") }
+  const parts = Object.values(outputs).flatMap((each) => each?.part ?? [])
+  const base: Collection<S["Type"]> = new Collection(
+    { name, kind: "DJobs", key: ids, value, store, migrations, parts },
+    { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items), examiner: (tx) => jobExaminer(base, tx) }
+  )
+  const cells = new JobStates(name, options.onDead !== undefined)
+  if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
+  if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
+  const rate = rateLimit && { max: rateLimit.max, perMillis: millisOption(`The rateLimit of ${label}`, rateLimit.per) }
+  const limits = new JobLimits(name, cells.lists.active, { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate })
+  const keepCounts = keepCountOptions.flatMap(([state, option]) => {
+    const max = options[option]
+    if (max !== undefined) wholeOption(`${option} of ${label}`, max, 0)
+    return max === undefined ? [] : [[state, max] as const]
+  })
+  const timeout = options.timeout === undefined ? undefined : millisOption(`The timeout of ${label}`, options.timeout)
+  if (timeout === 0) throw new RangeError(`The timeout of ${label} must be longer than 0 ms`)
+  const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
+  const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
+    backoffs: new Backoffs(retry),
+    onDead: options.onDead && new OnDead(base, cells.onDeadQueue, options.onDead),
+    rows: new RowCodec(options.value, migrations),
+    ...outputs,
+    keepMillis: {
+      completed: millisOption(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
+      dead: millisOption(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
+      cancelled: millisOption(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
+    },
+    keepCounts,
+    timeoutMillis: timeout && finiteMillis(timeout)
+  })
+  const { checkpoint, error } = options
+  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error, checkpoint })
+}

@@ -1,0 +1,619 @@
+/**
+ * Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs.
+ *
+ * `DJobs.make` makes this handle, and `types/JobTypes.ts` documents its methods. Most of them only call a file of
+ * `operations/`. This file itself connects the parts of a worker (`worker/`), and records how each run has ended. A job
+ * is *put off* if its handler has called `run.postpone`.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Struct from "effect/Struct"
+import { isStoreFailure } from "../../backend/errors.ts"
+import { wholeNumber } from "../../backend/input/numbers.ts"
+import { withoutPromise } from "../../backend/input/promises.ts"
+import { unlessUndefined } from "../../backend/selections.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type * as Changes from "../../data/collections/base/Changes.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import { forPages } from "../../data/collections/base/inPages.ts"
+import { ClientLeases } from "../../data/collections/queue/leases/ClientLeases.ts"
+import { type ItemProvider, LeasedHandlers } from "../../data/collections/queue/leases/LeasedHandlers.ts"
+import { interruptedByItself } from "../../data/collections/queue/leases/leasedRuns.ts"
+import type { KeyOf } from "../../data/schema/Key.ts"
+import type { RequestId } from "../../data/sessions/ClientRequests.ts"
+import { outsideLocks } from "../../stm/run/eventually.ts"
+import * as Sessions from "../../data/sessions/Sessions.ts"
+import { storeIn } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { onlyOutside } from "../../stm/run/onlyOutside.ts"
+import { patiently } from "../../stm/run/patiently.ts"
+import { CatchUp } from "./inbox/CatchUp.ts"
+import { estimateAge, estimateCounts } from "./inbox/estimate.ts"
+import { Inbox } from "./inbox/Inbox.ts"
+import { Relay } from "./inbox/Relay.ts"
+import type { RowCodec } from "./inbox/RowCodec.ts"
+import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
+import { toSql } from "./inbox/toSql.ts"
+import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
+import { awaitResult } from "./operations/awaitResult.ts"
+import { countsOf, oldestAge } from "./operations/backlog.ts"
+import { bulkStep } from "./operations/bulk.ts"
+import { type BulkAction, bulkActions, type BulkStep, type Criteria } from "./operations/bulkSteps.ts"
+import { changeJob } from "./operations/changeJob.ts"
+import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
+import { declareSchedules } from "./operations/declaredSchedules.ts"
+import { events } from "./operations/events.ts"
+import { jobGroup } from "./operations/jobGroup.ts"
+import { findAddedJob, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
+import { keepDeclared, type Look, type Standing } from "./operations/keepDeclared.ts"
+import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
+import { listSchedules, planSchedule, putSchedule } from "./operations/repeat.ts"
+import type { RequireQueues } from "./operations/wholeFlow.ts"
+import { firstPosition } from "./stored/generatedIds.ts"
+import { attemptsOf, isDecided, isDone, isLastAttempt } from "./stored/JobCells.ts"
+import type { StoredJob } from "./stored/JobKeys.ts"
+import { queueControls } from "./stored/limits/controls.ts"
+import type { JobLimits } from "./stored/limits/JobLimits.ts"
+import { invalidJobInput } from "./stored/newJob.ts"
+import { isSentId, OutboxCells } from "./stored/OutboxCells.ts"
+import { failureOf, reasonOf, registered } from "./stored/outputs/failureOf.ts"
+import { optionOf, outputOf, type Outputs } from "./stored/outputs/Outputs.ts"
+import type { Completion, JobStates } from "./stored/states/JobStates.ts"
+import { sweepLater } from "./stored/states/sweepLater.ts"
+import type { AddOptions, JobChange, NewJob } from "./types/AddTypes.ts"
+import type { QueueControls } from "./types/ControlTypes.ts"
+import type * as JobTypes from "./types/JobTypes.ts"
+import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
+import { type ActiveJob, observedOf, type Succeeded } from "./worker/ActiveJob.ts"
+import type { Backoffs } from "./worker/Backoffs.ts"
+import { Batches } from "./worker/Batches.ts"
+import { type Cancellations, CancelWatch } from "./worker/CancelWatch.ts"
+import { countRun, countRunOfClient } from "./worker/countRuns.ts"
+import { Dispatcher } from "./worker/Dispatcher.ts"
+import { JobTaker, type TakeSettings } from "./worker/JobTaker.ts"
+import { Maintenance, type MaintenanceSettings } from "./worker/Maintenance.ts"
+import { HasAdvice, type ObservedRun, RunObserver } from "./worker/observeRun.ts"
+import { recheckBeforeStart } from "./worker/recheckBeforeStart.ts"
+import { runOf } from "./worker/runOf.ts"
+import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { UnreadableWork, withTry } from "./worker/SetAsideJobs.ts"
+import { withTimeLimit } from "./worker/timeLimit.ts"
+
+export interface Settings<A, B> extends TakeSettings, MaintenanceSettings<A> {
+  readonly backoffs: Backoffs<A>
+  readonly rows: RowCodec<A>
+  /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
+  readonly error: Outputs<any> | undefined
+  /** Converts results to JSON and back. `undefined`: results are not kept. */
+  readonly result: Outputs<B> | undefined
+}
+
+/** What a server does for the workers of its clients (`ClientLeases.ts`). */
+export interface JobsForClients<A, B> {
+  readonly take: (
+    id: RequestId
+  ) => Effect.Effect<
+    Option.Option<
+      Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
+        Pick<JobTypes.Run, "scheduledMillis"> &
+        ObservedRun
+    >,
+    StoreError,
+    any
+  >
+  readonly end: ClientLeases<ActiveJob<A>, B>["end"]
+  readonly acknowledge: (id: RequestId, result: B) => Effect.Effect<boolean, StoreError, any>
+  /** Calls a method of `Run` for a client's handler. Returns `None` if the job no longer belongs to that run. */
+  readonly use: <C>(
+    id: RequestId,
+    step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, JobTypes.JobLost | StoreError, any>
+  ) => Effect.Effect<Option.Option<C>, StoreError, any>
+  /**
+   * Checks again whether a job may still start, after it has waited for the handler call of its batch
+   * (`recheckBeforeStart.ts`).
+   */
+  readonly recheck: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+  /**
+   * Waits until a run of the client's session is cancelled, and returns the session's cancelled runs. Each cancel
+   * writes a wake key of the session. `seen` is the version of that key that the client has last seen.
+   */
+  readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
+  /**
+   * Does the work of the scheduler, such as making due jobs ready (`Maintenance.ts`), on behalf of a client's worker.
+   */
+  readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
+  readonly declare: (
+    set: string,
+    schedules: ReadonlyArray<DeclaredSchedule<A>>,
+    last: Look | undefined
+  ) => Effect.Effect<Standing, StoreError, any>
+  /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
+  readonly bulkStep: (
+    action: BulkAction,
+    criteria: Criteria,
+    cursor: string | undefined,
+    requireQueues: RequireQueues
+  ) => Effect.Effect<BulkStep, StoreError, any>
+}
+
+export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
+  readonly name: string
+  readonly #base: Collection<A>
+  readonly #queue: JobQueue<A>
+  readonly #cells: JobStates
+  readonly #limits: JobLimits
+  readonly #settings: Settings<A, B>
+  readonly #taker: JobTaker<A>
+  readonly #handlers: LeasedHandlers<ActiveJob<A>>
+  /** The queue's name in messages, such as `Job queue "mails"`. */
+  readonly #label: string
+  readonly #maintenance: Maintenance
+  readonly #controls: QueueControls<any>
+  readonly #observer: RunObserver
+  readonly #cancels: CancelWatch<Sessions.Session>
+  readonly catchUp: CatchUp
+  readonly forClients: JobsForClients<A, B>
+
+  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<A, B>) {
+    this.name = base.name
+    this.#base = base
+    this.catchUp = new CatchUp(new Inbox(base.store, { ids, cells }, { base, codec: settings.rows }))
+    this.#queue = { base, ids, cells, catchUp: this.catchUp }
+    this.#cells = cells
+    this.#limits = limits
+    this.#settings = settings
+    this.#taker = new JobTaker(this.#queue, limits, settings)
+    this.#observer = new RunObserver(base.name, countRun(base))
+    this.#label = `Job queue ${JSON.stringify(base.name)}`
+    const provider: ItemProvider<ActiveJob<A>> = {
+      base,
+      label: this.#label,
+      keys: [limits.controls, cells.setAsideCounter],
+      take: (tx, count, session) => this.#taker.take(tx, count, session),
+      cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
+    }
+    this.#handlers = new LeasedHandlers(provider)
+    const relay = new Relay(this.catchUp.inbox)
+    this.#maintenance = new Maintenance(base, cells, relay, this.#taker.setAside, settings)
+    const cancellations = ({ id }: Sessions.Session, seen: number) =>
+      outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
+    this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
+    this.#cancels = new CancelWatch(this.#label, cancellations)
+    this.forClients = this.#makeForClients(provider, cancellations)
+  }
+
+  #makeForClients(
+    provider: ItemProvider<ActiveJob<A>>,
+    cancellations: (session: Sessions.Session, seen: number) => Effect.Effect<Cancellations, StoreError, any>
+  ): JobsForClients<A, B> {
+    const { base } = this.#queue
+    const leases = new ClientLeases<ActiveJob<A>, B>({
+      provider,
+      handlers: this.#handlers,
+      referenceOf: ({ key }) => key,
+      heldAt: (tx, key, session) => this.#taker.heldAt(tx, key, session),
+      end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause)),
+      onEnd: (tx, job, exit) => {
+        countRunOfClient(base, tx, job, exit)
+        if (Exit.isFailure(exit)) this.#settings.onDead?.stepAfter(tx)
+      }
+    })
+    return {
+      take: (id) =>
+        Effect.map(
+          this.#maintenance.during(() => leases.take(id)),
+          Option.map((job) => ({
+            ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
+            scheduledMillis: job.record.scheduled,
+            ...observedOf(job)
+          }))
+        ),
+      end: (id, exit) => leases.end(id, exit),
+      // This calls `#complete` directly. If the result can't be stored, the client must get that error. Recording it as
+      // a failure of the run, as `#completeOrFail` does, would show the client a success.
+      acknowledge: (id, result) => leases.acknowledge(id, result, (job) => this.#complete(job, result)),
+      recheck: (id, waitedMillis) =>
+        Effect.map(
+          leases.use(id, (job) => this.#recheck(job, waitedMillis)),
+          Option.getOrNull
+        ),
+      declare: (...args) => base.operation("declareSchedules", (tx) => declareSchedules(this.#queue, tx, ...args)),
+      bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
+      use: (id, step) =>
+        Effect.catchTag(
+          leases.use(id, (job) => this.#withRun(job, step)),
+          "JobLost",
+          () => Effect.succeedNone
+        ),
+      cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
+      schedule: Effect.suspend(() => {
+        const { begin, loops, stop } = this.#maintenance.scheduler()
+        return Effect.ensuring(
+          Effect.andThen(begin, Effect.raceAllFirst(loops.map((loop) => Effect.forever(loop)))),
+          stop
+        )
+      })
+    }
+  }
+
+  // Adding -----------------------------------------------------------------------------------------------------------
+
+  readonly add = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options).id)
+
+  readonly submit = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options))
+
+  readonly addMany = (given: Iterable<NewJob<A>>) =>
+    forPages(this.#base, "addMany", Array.from(given), (tx, jobs) => addJobs(this.#queue, tx, jobs))
+
+  readonly toSql = (value: A, options?: AddOptions) => toSql(this.#queue, this.#settings.rows, value, options)
+
+  readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
+
+  readonly repeat: JobTypes.DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
+    this.#base.operation("repeat", (tx) =>
+      putSchedule(this.#queue, tx, planSchedule(this.#queue, tx, id, times, value, options))
+    )
+
+  readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, options) => {
+    const schedules = Array.from(given)
+    const declared = Effect.flatMap(
+      onlyOutside(`${this.name}.declareSchedules`, { inside: "Use `repeat` there.", outside: "Or call it outside." }),
+      () => keepDeclared(this.name, (last) => this.forClients.declare(options.name, schedules, last), outsideLocks)
+    )
+    return unlessUndefined("declareSchedules", { name: options?.name }, ["name"], declared)
+  }
+
+  readonly schedules: JobTypes.DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
+    this.#base.operation("schedules", (tx) =>
+      listSchedules(this.#queue, tx, after, wholeNumber("The limit", limit, 1, maxPageJobs))
+    )
+
+  readonly ref = (id: string): JobTypes.JobRef => ({ queue: this.name, id })
+
+  readonly childrenOf = (parent: JobTypes.JobRef, page?: ChildPage) =>
+    this.#base.operation("childrenOf", (tx): ReadonlyArray<JobTypes.Child<B>> => {
+      checkRef(this.#queue, parent)
+      const children = this.catchUp.before(tx, () => listChildren(tx, this.name, parent, page), parent)
+      return children.map(({ child, index }) => ({
+        id: child.id,
+        index,
+        state: child.state,
+        result: optionOf(tx, this.#settings.result, child.id, child.result),
+        failure: child.failure
+      }))
+    })
+
+  // Running ----------------------------------------------------------------------------------------------------------
+
+  /**
+   * Calls `end` with the stored job, if the job still belongs to this run. Returns whether it does. The key of the
+   * active entry names the run, so the job belongs to the run as long as that entry exists.
+   */
+  #ifStillOurs(tx: TxView, { key }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
+    const stored = this.#cells.jobWithKey(tx, key)
+    if (stored !== undefined) end(stored)
+    return stored !== undefined
+  }
+
+  /**
+   * Relays the inbox before a run ends, if SQL has added a job with the same id. The order matters. While the run is
+   * active, that job is queued to run after it. If it were relayed after the run had ended in a retry, it could be
+   * dropped as a duplicate. A generated id needs no such check.
+   */
+  #catchUpBeforeEnd(tx: TxView, { id, key }: ActiveJob<A>): void {
+    if (firstPosition(id) === undefined) this.catchUp.before(tx, () => tx.prefetch([key], []), { id })
+  }
+
+  /**
+   * Completes one job. Returns `false` if the job no longer belongs to this run.
+   *
+   * `isRunning` says that the handler itself calls this, by `run.complete`. A job that was cancelled or put off must
+   * stay active until its handler has ended. So such a job is left alone then, and the result is `false`.
+   */
+  #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
+    return this.#base.operation("complete", (tx) => {
+      // `job.entry` is the job's cell as the take has returned it. This operation may change that cell, so forget it.
+      job.entry = undefined
+      // Checking the inbox costs a round trip here. So it is skipped unless this process has relayed a row of this
+      // queue.
+      if (!isRunning && this.catchUp.inbox.usedIn.has(tx.store)) this.#catchUpBeforeEnd(tx, job)
+      if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.record ?? job.record)) return false
+      return this.#completeIn(tx, [{ job, result }]).length === 0
+    })
+  }
+
+  /**
+   * Completes jobs in a transaction. Returns the jobs that could not be completed, because they no longer belong to
+   * their run.
+   */
+  #completeIn(tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>): ReadonlyArray<Succeeded<A, B>> {
+    const completions: Array<Completion> = []
+    const results = this.#settings.result
+    const lost = succeeded.filter(({ job, result }) => {
+      const stored = this.#cells.activeJobOf(tx, job)
+      // If the store has begun a new epoch during the run, it may have lost what the handler has committed. The job
+      // must then run again. The read above may be what reveals the new epoch, so the session is checked after it.
+      if (stored === undefined || job.session.isOutdated()) return true
+      completions.push({ job: stored, result: results && outputOf(tx, results, job.id, result) })
+      return false
+    })
+    this.#cells.complete(tx, completions, this.#settings.keepMillis.completed > 0)
+    return lost
+  }
+
+  /**
+   * Ends a run whose handler has failed or was interrupted. After an interruption the job waits again. After a
+   * failure it is retried after a backoff, or is dead. Returns `false` if the job no longer belongs to this run.
+   */
+  #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>, refusal?: StoreError): Effect.Effect<boolean, StoreError, any> {
+    const cells = this.#cells
+    if (Cause.hasInterruptsOnly(cause)) {
+      return this.#base.operation("interrupted", (tx) =>
+        this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
+      )
+    }
+    return Effect.gen({ self: this }, function* () {
+      const now = yield* this.#base.now
+      const { failures = 0, firstFailed = now } = job.record
+      const isLast = isLastAttempt(job.record)
+      const which = { id: job.id, name: job.record.name, value: job.value, run: job.key }
+      const failed = { ...which, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
+      const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
+      const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
+      const triedBy = UnreadableWork.is(failed.error) ? withTry(job.record) : undefined
+      let [isFailure, isDead] = [false, false]
+      const isOurs = yield* this.#base.operation("failed", (tx) => {
+        this.#catchUpBeforeEnd(tx, job)
+        isFailure = false
+        const stored = cells.jobWithKey(tx, job.key)
+        // After a new epoch, as after a move, the handler's calls fail through no fault of the job. So this counts as
+        // no attempt, and the session's cleanup requeues the job.
+        if (stored === undefined || job.session.isOutdated()) return false
+        isFailure = !isDecided(stored.record)
+        isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff, triedBy)
+        return true
+      })
+      // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
+      // whether they are failures. They are logged here:
+      // - The handler was interrupted, which is no failure if the job was cancelled.
+      // - The handler has called `postpone`, but the transaction of that call may have failed.
+      // - The store has refused the result, but the result may not be needed.
+      const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
+      if (isFailure) job.refusal = refusal
+      if (isFailure && (isByItself || job.isPostponed || refusal !== undefined))
+        yield* this.#observer.failed(observedOf(job), cause)
+      if (isOurs && isFailure && isDead && !Predicate.hasProperty(failed.error, HasAdvice)) {
+        yield* Effect.logWarning(
+          `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
+        )
+      }
+      return isOurs
+    })
+  }
+
+  readonly process = <C extends B, E, R2>(
+    handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>
+  ) => {
+    const run = (stopRelay: () => void) =>
+      this.#handlers.handle(
+        (job) => {
+          stopRelay()
+          return this.#cancels.runOrFail(job, () => this.#handle(job, handler))
+        },
+        this.#endRun,
+        { refusalOf: ({ refusal }) => refusal }
+      )
+    return Effect.andThen(this.#onlyOutside, this.#maintenance.during(run))
+  }
+
+  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
+    return this.#observer.observe(
+      observedOf(job),
+      () =>
+        this.#withRun(job, (run) =>
+          withTimeLimit(withoutPromise("handler", handler(job.value, run)), job.id, job.timeoutMillis)
+        ),
+      () => job.isPostponed
+    )
+  }
+
+  readonly worker = <E, R2>(
+    handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<B, E, R2>,
+    options?: SharingOptions
+  ) => {
+    const slots = options?.slots
+    const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+    const work = this.#work(slots === undefined ? run : (job) => slots.run(Effect.suspend(() => run(job))), options)
+    return Effect.andThen(this.#onlyOutside, work)
+  }
+
+  readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
+    Effect.flatMap(Effect.andThen(this.#onlyOutside, Batches.make(this.#observer, handler, options)), (batches) => {
+      const inBatch = (job: ActiveJob<A>) => () =>
+        this.#withRun(job, (run) =>
+          batches.run(
+            job.value,
+            run,
+            (millis) => patiently(this.#base.store, this.#recheck(job, millis)),
+            job.timeoutMillis
+          )
+        )
+      const run = (job: ActiveJob<A>) =>
+        this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
+      // A worker has only one round in flight. So if several handler calls may run at once, two workers feed them, each
+      // with half of the capacity. The store then commits the round of one while this process runs the jobs of the
+      // other.
+      const { limits, slots } = batches
+      const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
+      return limits.calls === 1 ? work : Effect.raceFirst(work, work)
+    })
+
+  readonly #onlyOutside = onlyOutside("A worker of jobs", "Start it outside, and begin the transaction in its handler.")
+
+  #recheck(job: ActiveJob<A>, waitedMillis: number) {
+    return this.#base.operation("recheck", (tx) => recheckBeforeStart(tx, this.#cells, this.#limits, job, waitedMillis))
+  }
+
+  readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
+    runWorker({
+      label: this.#label,
+      outages: Effect.map(storeIn(this.#base.store), ({ engine }) => engine.outages),
+      isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
+      options,
+      scheduler: (taker) => this.#maintenance.scheduler(taker),
+      start: (concurrency, running, context) => {
+        const dispatcher = new Dispatcher<A, B>(
+          {
+            base: this.#base,
+            cells: this.#cells,
+            limits: this.#limits,
+            handlers: this.#handlers,
+            slots: options?.slots,
+            handler,
+            open: (tx, entries, session) => this.#taker.open(tx, entries, session),
+            complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
+            end: (job, exit) =>
+              Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+                ? this.#giveBack(job)
+                : this.#endRun(job, exit)
+          },
+          concurrency,
+          running,
+          context
+        )
+        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher }
+      }
+    })
+
+  /**
+   * Ends a run as its handler's exit says. Returns `false` if the job was lost, and the handler had not completed it
+   * itself.
+   */
+  readonly #endRun = (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean, StoreError, any> => {
+    const ended = Exit.isSuccess(exit) ? this.#completeOrFail(job, exit.value) : this.#fail(job, exit.cause)
+    return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
+  }
+
+  /** Ends a run that a stop of its worker has interrupted. The job is not to blame, so nothing counts against it. */
+  #giveBack(job: ActiveJob<A>): Effect.Effect<boolean, StoreError, any> {
+    return this.#base.operation(
+      "interrupted",
+      (tx) => this.#ifStillOurs(tx, job, (stored) => this.#cells.undoTake(tx, stored)) || job.isCompleted
+    )
+  }
+
+  #withRun<C, E, R2>(job: ActiveJob<A>, use: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
+    const complete = (result: B) => this.#complete(job, result, true)
+    return Effect.flatMap(this.#base.store, (store) =>
+      use(runOf(this.#queue, store, this.#settings.checkpoint, job, complete))
+    )
+  }
+
+  /**
+   * Completes a job. If its result is invalid or too large, completing it again would not help. So the run counts as
+   * failed instead.
+   */
+  #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
+    return Effect.catch(this.#complete(job, result), (error) =>
+      isStoreFailure(error) ? Effect.fail(error) : this.#fail(job, Cause.fail(error), error)
+    )
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
+  readonly get = (id: string) => getJob(this.#queue, this.#settings.result, id)
+
+  readonly list: JobTypes.DJobs<A, B, any>["list"] = (filter, page) =>
+    listJobs(this.#queue, this.#settings.result, filter, page)
+
+  get counts() {
+    return this.#base.checkedOperation("counts", (tx) =>
+      this.catchUp.observe(tx, () => (this.catchUp.isForbidden(tx) ? estimateCounts : countsOf)(tx, this.#cells))
+    )
+  }
+
+  readonly failures = (id: string) =>
+    this.#base.operation("failures", (tx) => {
+      // Called only because it throws for an invalid id.
+      this.#queue.ids.encode(this.#cells.jobs, id)
+      return this.#cells.failures.list(tx, id).map((stored) => failureOf(tx, id, stored, this.#settings.error))
+    })
+
+  readonly events = (options?: Changes.Options) => events(this.#queue, options)
+
+  get oldestAgeMillis() {
+    return this.#base.operation("oldestAgeMillis", (tx) =>
+      this.catchUp.observe(tx, () => (this.catchUp.isForbidden(tx) ? estimateAge : oldestAge)(tx, this.#cells))
+    )
+  }
+
+  // Changing ---------------------------------------------------------------------------------------------------------
+
+  get pause() {
+    return this.#controls.pause
+  }
+
+  get resume() {
+    return this.#controls.resume
+  }
+
+  get controls() {
+    return this.#controls.controls
+  }
+
+  readonly hold: QueueControls<any>["hold"] = (duration) => this.#controls.hold(duration)
+
+  readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
+
+  readonly group = (key: string) => jobGroup(this.#queue, key)
+
+  readonly change = (id: string, change: JobChange) =>
+    this.#base.operation("change", (tx) => changeJob(this.#queue, tx, id, change))
+
+  readonly cancel = (id: string) =>
+    this.#base.operation("cancel", (tx) => {
+      const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
+      const job = findJob(this.#queue, tx, id)
+      if (job === undefined || isDone(job.record)) return deleteRowsAt(tx, this.name, id, rows)
+      if (job.record.schedule !== undefined)
+        throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
+      this.#cells.cancel(tx, job)
+      sweepLater(tx, this.#base.store, this.name)
+      deleteRowsAt(tx, this.name, id, rows)
+      return true
+    })
+
+  readonly remove = (id: string) =>
+    this.#base.operation("remove", (tx) => {
+      const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
+      const job = findJob(this.#queue, tx, id)
+      if (job === undefined)
+        return deleteRowsAt(tx, this.name, id, rows) || (isSentId(id) && new OutboxCells(this.name).remove(tx, id))
+      noteValueRemoval(this.#queue, tx, id)
+      this.#cells.remove(tx, job)
+      // A `used` record is no job any more. It only keeps an id taken, or a result stored.
+      return deleteRowsAt(tx, this.name, id, rows) || job.record.state !== "used"
+    })
+
+  readonly retry = (id: string) =>
+    this.#base.operation("retry", (tx) => {
+      const job = findAddedJob(this.#queue, tx, id)
+      if (job === undefined) return false
+      const { cancel, postponed, state } = job.record
+      const isPutOff = postponed !== undefined && cancel === undefined
+      if (!isPutOff && !["delayed", "completed", "dead", "cancelled"].includes(state)) return false
+      this.#cells.restart(tx, job)
+      return true
+    })
+
+  readonly #bulk = bulkActions<A, any>((action, search, cursor) => bulkStep(this.#queue, action, search, cursor))
+  readonly retryAll: JobTypes.DJobs<A, B, any>["retryAll"] = this.#bulk.retryAll
+  readonly cancelAll: JobTypes.DJobs<A, B, any>["cancelAll"] = this.#bulk.cancelAll
+  readonly removeAll: JobTypes.DJobs<A, B, any>["removeAll"] = this.#bulk.removeAll
+}

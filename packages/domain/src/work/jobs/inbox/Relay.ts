@@ -1,0 +1,202 @@
+/**
+ * *Relays* the rows of a queue's inbox as they come: turns the rows that SQL has added into jobs (`Inbox.ts`). Several
+ * such loops would only conflict, so among workers only the *scheduler* runs one: the one worker of all processes that
+ * does the queue's timed work (`Maintenance.ts`).
+ *
+ * The queue refuses a row that it can't turn into a job, for example because the value does not fit its Schema. A
+ * deploy may cure that, so refused rows are tried again every minute.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Semaphore from "effect/Semaphore"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import type { Entry, Range } from "../../../core/commits/Commit.ts"
+import * as InboxCells from "../../../core/InboxCells.ts"
+import { type Key, successor } from "../../../core/keys/Key.ts"
+import { outsideLocks } from "../../../stm/run/eventually.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import { outsideTransactions } from "../../../stm/run/outsideTransactions.ts"
+import { type Inbox, maxRows } from "./Inbox.ts"
+
+/** Pause after a row that can be neither added nor refused. */
+const skipBackoff = "1 second"
+
+/** Time between two tries of refused rows, in milliseconds. */
+const retryMillis = 60_000
+
+/**
+ * `during` starts to relay only after a take has waited this long, in milliseconds. So a quick take starts no relay.
+ */
+const takePatienceMillis = 50
+
+/** What the relays of a queue in one engine share. */
+interface Local {
+  /** Held by the one relay that listens for rows. */
+  readonly mutex: Semaphore.Semaphore
+  /** Open when rows may have come. */
+  readonly woken: Latch.Latch
+  /** The next try of refused rows: its time by the monotonic clock, and the key at which it goes on. */
+  retryAtMillis: number
+  retryFrom: Key | undefined
+  /** Whether a refusal was logged since the refused rows were last tried. */
+  hasRefused: boolean
+  /** Whether the last read has found a waiting row. */
+  isBusy: boolean
+  expectJobs?: (() => void) | undefined
+}
+
+export class Relay {
+  /**
+   * The first refused row and the first waiting row. The caller of `run` should read these ranges now and then, and
+   * pass the first key that it finds to `notice`.
+   */
+  readonly lookRanges: ReadonlyArray<Range>
+  private readonly inbox: Inbox
+  private readonly label: string
+  private readonly byEngine = new WeakMap<object, Local>()
+
+  constructor(inbox: Inbox) {
+    this.inbox = inbox
+    this.label = `Job queue ${JSON.stringify(inbox.name)}`
+    this.lookRanges = InboxCells.states
+      .toReversed()
+      .map((state) => ({ ...InboxCells.rangeOf(inbox.name, state), limit: 1 }))
+  }
+
+  private with<B>(use: (local: Local, store: StoreShape) => Effect.Effect<B, StoreError, any>) {
+    return Effect.flatMap(this.inbox.store, (store: StoreShape) => {
+      const local = this.byEngine.get(store.engine) ?? {
+        mutex: Semaphore.makeUnsafe(1),
+        woken: Latch.makeUnsafe(),
+        retryAtMillis: Number.NEGATIVE_INFINITY,
+        retryFrom: undefined,
+        hasRefused: false,
+        isBusy: false
+      }
+      this.byEngine.set(store.engine, local)
+      return use(local, store)
+    })
+  }
+
+  /**
+   * Wakes `run` if the caller's read of `lookRanges` has found a row. `run` otherwise wakes only by notifications, and
+   * would miss the rows of a restore, and rows whose notification was lost.
+   */
+  notice(found: Key | undefined): Effect.Effect<void, StoreError, any> {
+    if (found === undefined) return Effect.void
+    return this.with((local) =>
+      Clock.clockWith((clock) => {
+        const isWaiting = found.startsWith(InboxCells.rangeOf(this.inbox.name, "waiting").start)
+        if (isWaiting || monotonicMillis(clock) >= local.retryAtMillis) local.woken.openUnsafe()
+        return Effect.void
+      })
+    )
+  }
+
+  /**
+   * Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start.
+   */
+  run(expectJobs?: () => void): Effect.Effect<never, StoreError, any> {
+    return this.with((local, { engine }) => {
+      const { mutex, woken } = local
+      const once = Effect.gen({ self: this }, function* () {
+        yield* woken.await
+        woken.closeUnsafe()
+        local.expectJobs = expectJobs
+        if (yield* Effect.onError(this.step, () => woken.open)) woken.openUnsafe()
+      })
+      const relay = { wake: () => woken.openUnsafe(), isBusy: () => local.isBusy }
+      // Listens for the store's notifications of new rows. A store that moves begins a new epoch, and may then have
+      // another inbox or none. In that case `watch` ends, and is started again for the new inbox.
+      const watch = Effect.gen({ self: this }, function* () {
+        const { inbox } = engine.backend
+        if (inbox !== undefined) yield* inbox.watch(this.inbox.name, relay)
+        while (engine.backend.inbox === inbox) yield* engine.awaitEpochAfter(engine.epoch)
+        woken.openUnsafe()
+      })
+      const watching = Effect.forkScoped(Effect.forever(Effect.scoped(watch)), { startImmediately: true })
+      return mutex.withPermit(Effect.scoped(Effect.andThen(watching, Effect.forever(once))))
+    })
+  }
+
+  /**
+   * Runs `take`, and relays rows for as long as it waits, because the queue may have no worker that would. `take` may
+   * call `stop` to end the relaying as soon as it has its job.
+   */
+  during<B, E>(take: (stop: () => void) => Effect.Effect<B, E, any>): Effect.Effect<B, E, any> {
+    return Effect.flatMap(this.inbox.store, ({ engine }: StoreShape) => {
+      if (engine.backend.inbox === undefined) return take(() => {})
+      // The relay retries after every error. If an error lasts, the take meets it, too, and reports it.
+      const run = engine.outages.retry(this.run(), () => true)
+      return Effect.acquireUseRelease(
+        Effect.forkChild(Effect.delay(run, takePatienceMillis)),
+        (fiber) => take(() => fiber.interruptUnsafe()),
+        Fiber.interrupt
+      )
+    })
+  }
+
+  /** Relays the first rows, and some refused ones if their time has come. Returns whether more may be left. */
+  get step(): Effect.Effect<boolean, StoreError, any> {
+    const step = this.with((local) => inSmallSteps(maxRows, (limit) => this.stepUpTo(local, limit)))
+    return outsideLocks(outsideTransactions(step))
+  }
+
+  private stepUpTo(local: Local, limit: number): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { name } = this.inbox
+      const nowMillis = monotonicMillis(yield* Clock.Clock)
+      const all = InboxCells.rangeOf(name, "refused")
+      const isRetry = nowMillis >= local.retryAtMillis
+      const ranges = [{ ...InboxCells.rangeOf(name, "waiting"), limit }]
+      if (isRetry) ranges.push({ start: local.retryFrom ?? all.start, end: all.end, limit })
+      const [waiting = [], refused = []] = yield* this.inbox.read(ranges)
+      local.isBusy = waiting.length > 0
+      const hasCured = (yield* this.relay(local, refused)) > 0
+      if (isRetry) {
+        // Many rows that stay refused get one page a minute. While rows are cured, the next page follows at once.
+        local.retryFrom = refused.length === limit ? successor(refused.at(-1)!.key) : undefined
+        if (local.retryFrom === undefined || !hasCured) local.retryAtMillis = nowMillis + retryMillis
+        local.hasRefused = false
+      }
+      yield* this.relay(local, waiting)
+      return waiting.length === limit || nowMillis >= local.retryAtMillis
+    })
+  }
+
+  /** Returns how many of the rows fit the queue. */
+  private relay(local: Local, entries: ReadonlyArray<Entry>): Effect.Effect<number, StoreError, any> {
+    if (entries.length === 0) return Effect.succeed(0)
+    return Effect.flatMap(this.inbox.prepare(entries), (rows) =>
+      this.inbox.relay(rows, {
+        expectJobs: local.expectJobs,
+        onRefused: (error) => this.warn(local, error),
+        onStuck: (error) => this.skip(error)
+      })
+    )
+  }
+
+  /**
+   * Logs that a row was refused. A wrong SQL trigger may add thousands of bad rows. So after one warning, this stays
+   * silent until the refused rows are tried again.
+   */
+  private warn(local: Local, error: string): Effect.Effect<void> {
+    if (local.hasRefused) return Effect.void
+    local.hasRefused = true
+    return Effect.logWarning(
+      `${this.label} has refused a job that SQL has added. It stays in the inbox, and is tried again. See \`weft inbox list\`. ${error}`
+    )
+  }
+
+  /**
+   * Logs a row that can be neither added nor refused, and pauses. It does not fail, because that would end the worker.
+   */
+  private skip({ message }: StoreError): Effect.Effect<void> {
+    const warning = `${this.label} can neither add nor refuse a job that SQL has added. See \`weft inbox list\`. ${message}`
+    return Effect.andThen(Effect.logWarning(warning), Effect.sleep(skipBackoff))
+  }
+}

@@ -1,0 +1,116 @@
+/**
+ * `JobQueue`: the parts of a `DJobs` queue that `JobsImpl.ts` passes to each file of this folder. Also has the
+ * functions by which those files find a job and decode its value.
+ */
+import type * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import { undecodable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Collection } from "../../../data/collections/base/Collection.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import type { KeyOf } from "../../../data/schema/Key.ts"
+import { newerReads } from "../../../data/schema/newerValues.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+
+/** The parts that need no Schema. */
+export interface JobIds {
+  readonly ids: KeyOf<string>
+  readonly cells: JobStates
+}
+
+/**
+ * Narrows down which rows of the inbox matter to a call: those of the job `id`, or those of another `queue`. By
+ * default, all rows of the call's own queue matter.
+ */
+export interface Subject {
+  readonly id?: string | undefined
+  readonly queue?: string
+}
+
+/**
+ * Lets a call see the jobs that SQL has added. Such a job is at first only a *row* in the queue's inbox. To *relay* the
+ * inbox is to turn its rows into ordinary jobs, in separate commits. `inbox/CatchUp.ts` implements this.
+ */
+export interface CatchesUp {
+  readonly isEnabled: boolean
+  /**
+   * Runs `read`, and checks whether rows wait in the inbox. If none do, returns the result of `read`. Otherwise the
+   * attempt ends, the inbox is relayed, and the transaction starts over, so that `read` then sees these jobs.
+   */
+  before<A>(tx: TxView, read: () => A, subject?: Subject): A
+  /**
+   * Like `before`, for a call whose result goes to the user's transaction. SQL may add rows while that transaction goes
+   * on. So the inbox is checked once more when the transaction's body has ended, and every few seconds if the
+   * transaction waits for a change.
+   */
+  observe<A>(tx: TxView, read: () => A, subject?: Subject): A
+  /**
+   * Relays the rows that wait at this moment, and reads nothing else. A call that consists of several transactions,
+   * such as a bulk operation, runs this once at its start.
+   */
+  readonly now: Effect.Effect<void, StoreError, any>
+}
+
+export interface JobQueue<A> extends JobIds {
+  readonly base: Collection<A>
+  readonly catchUp: CatchesUp
+}
+
+/**
+ * Returns the job with an id that comes from a caller. If a second job with this id waits to run after it, this returns
+ * the first. Throws `StoreError` (`InvalidInput`) if the id is not valid.
+ */
+export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJob | undefined => {
+  // Encoding the id validates it, and throws if it is invalid. The encoded key is not needed.
+  ids.encode(cells.jobs, id)
+  return cells.getJob(tx, id)
+}
+
+/** Like `findJob`, for an id whose job may still be in the inbox. */
+export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined =>
+  queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })
+
+/**
+ * A process may see only some fields of a value that a newer Schema has written. When a transaction reads such a value,
+ * that is recorded as a *sighting*, so that a later write which would lose the unseen fields can be refused.
+ * `newerReads` keeps the sightings of each transaction, usually under the key of the value's cell.
+ *
+ * A job's cell gets another key whenever its state changes. So the sighting of a job is kept under the key that this
+ * function returns, which depends only on the queue and the id.
+ */
+const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
+
+/**
+ * Call this when the user removes or replaces the value of a job. Throws `StoreError` (`Undecodable`) if the
+ * transaction has seen only a part of that value, and has written a changed copy.
+ */
+export const noteValueRemoval = ({ cells }: JobIds, tx: TxView, id: string): void =>
+  newerReads.noteRemoval(tx, sightingKey(cells, id))
+
+/** Decodes the value of a job. Reads it first if it has a cell of its own. */
+export const decodeValue = <A>(
+  { base, cells }: JobQueue<A>,
+  tx: TxView,
+  job: StoredJob
+): Result.Result<A, StoreError> => {
+  const value = cells.getValue(tx, job)
+  if (value !== undefined) return base.values.decodeOrError(tx, value, sightingKey(cells, job.id))
+  const message = `The job ${JSON.stringify(job.id)} of ${JSON.stringify(cells.name)} has no value. An import may have lacked its line. Remove the job`
+  return Result.fail(undecodable(message, { key: job.id }))
+}
+
+/** Returns the fields in which a list shows the value of a job. One value that can't be read must not fail the list. */
+export const shownValue = <A>(queue: JobQueue<A>, tx: TxView, job: StoredJob) =>
+  Result.match(decodeValue(queue, tx, job), {
+    onSuccess: (value) => {
+      // The user gets this value, and might write it back. So `track` records a sighting, if only a part of the value
+      // is visible. `isAny` is false until this process has read any value of a newer Schema.
+      if (newerReads.isAny)
+        queue.base.values.track(tx, queue.cells.getValue(tx, job)!, sightingKey(queue.cells, job.id))
+      return { value: Option.some(value) }
+    },
+    onFailure: ({ message }) => ({ value: Option.none<A>(), unreadable: message })
+  })

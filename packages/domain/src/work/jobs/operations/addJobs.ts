@@ -1,0 +1,222 @@
+/**
+ * Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists.
+ *
+ * This implements `add`, `submit` and `addMany`, and the relay of the inbox uses it, too. A job that is added while its
+ * id runs becomes the *next* job of that id, and starts when the running job is done.
+ */
+import type { Value } from "../../../core/values/Value.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { hasInbox } from "../inbox/rows.ts"
+import { isDone, JobCells } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import * as Groups from "../stored/limits/groups.ts"
+import { groupOf, invalidJobInput, newJob, type NewJobOptions, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
+import * as Flows from "../stored/states/flows.ts"
+import type { Given, JobStates } from "../stored/states/JobStates.ts"
+import { firstSerial } from "../stored/states/outcomes.ts"
+import { debounced, isDue, withTime } from "../stored/times/deadlines.ts"
+import type { Added, AddOptions, NewJob } from "../types/AddTypes.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import type { JobRef } from "../types/JobTypes.ts"
+import { checkOptionNames } from "../types/optionNames.ts"
+import { findJob, type JobIds, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
+
+/** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
+export const checkRef = ({ cells, ids }: JobIds, { id, queue }: JobRef): void => {
+  ids.encode(cells.jobs, queue)
+  ids.encode(cells.jobs, id)
+}
+
+const childrenOf = (queue: JobIds, { children, onChildFailure }: AddOptions): Flows.Children | undefined => {
+  const onFailure = oneOf("onChildFailure", JobSchemas.OnChildFailure.literals, onChildFailure ?? "wait")
+  if (children === undefined && onChildFailure !== undefined) throw invalidJobInput("`onChildFailure` needs `children`")
+  if (children === undefined || children.length === 0) return undefined
+  for (const child of children) checkRef(queue, child)
+  return { jobs: children, onFailure }
+}
+
+const checkIdOptions = (options: NewJobOptions): void => {
+  const { at, delay, id, hasOwnId = id !== undefined, maxWait, onDuplicate, uniqueFor } = options
+  if (uniqueFor !== undefined && !hasOwnId)
+    throw invalidJobInput("`uniqueFor` needs an `id`, by which it knows a duplicate")
+  if (maxWait !== undefined && onDuplicate !== "debounce")
+    throw invalidJobInput('`maxWait` needs `onDuplicate: "debounce"`')
+  if (onDuplicate === undefined) return
+  oneOf("onDuplicate", JobSchemas.OnDuplicate.literals, onDuplicate)
+  if (onDuplicate !== "keep" && !hasOwnId) throw invalidJobInput(`A job needs an id to ${onDuplicate} another one`)
+  if (onDuplicate === "debounce" && (at ?? delay) === undefined)
+    throw invalidJobInput("A job needs `delay` or `at` to debounce another one")
+}
+
+/**
+ * Returns the record of a job that replaces another, or follows `before`, and whether it `moves` to its own time. Only
+ * `at` names a new time. A `delay` counts if the job replaces none.
+ */
+const replacing = (
+  record: JobRecord,
+  hasAt: boolean,
+  before: JobRecord,
+  next: JobRecord | undefined,
+  follows: boolean
+) => {
+  // A job that is due stays where it is if its new time has come, too.
+  if (hasAt) return { record, moves: !follows && (record.state === "delayed" || !isDue(before)) }
+  if (follows && next === undefined) return { record, moves: false }
+  // The id names the next job, if there is one. So the time to keep is that job's.
+  if (next !== undefined && !isDue(next)) {
+    const kept: JobRecord = { ...withTime(record, next.ready), state: "delayed", delayedAt: next.delayedAt }
+    return { record: kept, moves: !follows }
+  }
+  // The deadline must count neither from a `delay` that is not used, nor from before the new value was added.
+  const ready = Math.max(record.added, before.ready)
+  const kept: JobRecord = { ...withTime(record, ready), state: "waiting", delayedAt: undefined }
+  return { record: kept, moves: false }
+}
+
+/**
+ * Adds a job whose id belongs to the job `before`, which is not done. Depending on `onDuplicate` and the state of
+ * `before`, the new job is dropped, replaces `before`, or becomes its *next* job, which starts when `before` is done.
+ */
+const addDuplicate = (
+  tx: TxView,
+  cells: JobStates,
+  before: StoredJob,
+  job: Given,
+  { at, onDuplicate = "keep" }: AddOptions,
+  children: Flows.Children | undefined
+): Added["outcome"] => {
+  const { cancel, hasNext, state } = before.record
+  const next = cells.nextOf(tx, before)
+  if ((next?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
+  // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
+  // not finish. The new job must follow it. The same holds with `keep` if a next job exists already. That job's value
+  // is older than the new value, and must not be the last to run.
+  const follows = state === "active" || cancel !== undefined || (hasNext === true && onDuplicate === "keep")
+  if (!follows && onDuplicate === "keep") return "kept"
+  // Other jobs may already wait for `before`. If its replacement waited for children, the jobs could form a cycle.
+  if (children !== undefined) {
+    const what = follows
+      ? "has started, and a job with children cannot follow"
+      : "is not done, and a job with children cannot replace"
+    throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
+  }
+  const replaced = (follows ? next : (next ?? before))?.record
+  // A debounce normally moves the job to its new time. But a job whose `maxWait` is over may be waiting for a worker
+  // already. Each further value would send it to the back again, so such a job keeps its position.
+  const isOverdue = next === undefined && isDue(before.record) && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
+  const { moves, record } =
+    onDuplicate === "debounce"
+      ? { record: debounced(job.record, replaced), moves: !isOverdue }
+      : onDuplicate === "replace"
+        ? replacing(job.record, at !== undefined, before.record, next?.record, follows)
+        : { record: job.record, moves: false }
+  if (follows) cells.putNext(tx, before, { ...job, record }, moves)
+  else cells.update(tx, before, { ...job, record }, moves)
+  return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
+}
+
+/** Throws what `add` would for a bad option, and reads nothing. Returns the record that the job would get. */
+export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOptions): JobRecord => {
+  const { id, record } = newJob(tx, options)
+  checkRef(queue, { queue: queue.cells.name, id })
+  checkOptionNames("job", options)
+  checkIdOptions(options)
+  childrenOf(queue, options)
+  return record
+}
+
+/** Adds one job whose value is encoded already. `tag` is the default of the job's name. */
+export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions, tag?: string): Added => {
+  const { cells } = queue
+  const { id, record } = newJob(tx, options, tag)
+  checkIdOptions(options)
+  const children = childrenOf(queue, options)
+  // A generated id can't belong to another job. So it is not read, and a plain `add` has no conflicts.
+  const before = options.id === undefined ? undefined : findJob(queue, tx, id)
+  if (before?.record.schedule !== undefined)
+    throw invalidJobInput(
+      `The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`
+    )
+  const isPending = before !== undefined && !isDone(before.record)
+  if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
+  const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
+  if (isPending) {
+    // Every caller who has added this id may wait for the result, and may get that of a newer job. So the newest job
+    // keeps its result for the longest time that any caller has asked for.
+    const last = cells.nextOf(tx, before) ?? before
+    const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
+    const job = { id, value, record: { ...record, keepResult } }
+    const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, options, children)
+    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
+      cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
+    // An older value of this id was overwritten, unless the new job was dropped or is the first to wait behind
+    // `before`.
+    if (outcome !== "kept" && (outcome !== "next" || last !== before)) noteValueRemoval(queue, tx, id)
+    return { id, outcome }
+  }
+  if (isTaken) return { id, outcome: "kept" }
+  if (before !== undefined) noteValueRemoval(queue, tx, id)
+  // The jobs of an id have rising serial numbers. The first one is random, so that `awaitResult` can tell if an id has
+  // vanished and was added again.
+  const beginsLine = before === undefined && options.id !== undefined
+  const first = beginsLine ? { ...record, serial: firstSerial(uniqueSeed(tx)) } : record
+  cells.put(tx, before, { id, value, record: debounced(first, undefined) }, children)
+  return { id, outcome: "added" }
+}
+
+/**
+ * Fetches the jobs with the given ids, their groups and their children together, instead of in round trips for each
+ * job.
+ */
+export const prefetchAdds = (queue: JobIds, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
+  const { cells } = queue
+  const cellsOf = Flows.cellsByQueue()
+  const refs = jobs.flatMap(({ children = [], id }) =>
+    id === undefined ? children : [{ queue: cells.name, id }, ...children]
+  )
+  for (const ref of refs) checkRef(queue, ref)
+  const groups = jobs.flatMap(({ group }) => (group === undefined ? [] : [groupOf(group).key]))
+  const { keys, ranges } = Groups.readsOfJoins(cells, groups)
+  JobCells.prefetchJobs(
+    tx,
+    refs.map((ref) => [cellsOf(ref.queue), ref.id]),
+    ranges,
+    keys
+  )
+}
+
+/**
+ * Relays the rows of the inbox that the new jobs depend on. A job that SQL has added may have the same id as a new job,
+ * come before it in its group, or be its child.
+ */
+const catchUpFor = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
+  const { catchUp } = queue
+  if (!catchUp.isEnabled || !hasInbox(tx)) return
+  const prefetch = () => prefetchAdds(queue, tx, jobs)
+  const [first, second] = jobs.filter(({ group, id }) => (group ?? id) !== undefined)
+  // If only one job matters, and only by its id, then only a row with that id needs a relay. Otherwise any row does.
+  if (first !== undefined) catchUp.before(tx, prefetch, (second ?? first.group) === undefined ? { id: first.id } : {})
+  const children = jobs.flatMap((job) => job.children ?? [])
+  for (const child of children) checkRef(queue, child)
+  for (const name of new Set(children.map((child) => child.queue))) catchUp.before(tx, prefetch, { queue: name })
+}
+
+export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options?: AddOptions): Added => {
+  if (options !== undefined) {
+    checkOptionNames("job", options)
+    catchUpFor(queue, tx, [options])
+  }
+  return addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options ?? {}, tagOf(value))
+}
+
+export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
+  const { base, cells } = queue
+  for (const job of jobs) checkOptionNames("job", job)
+  catchUpFor(queue, tx, jobs)
+  prefetchAdds(queue, tx, jobs)
+  // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are
+  // encoded before the first write.
+  const values = base.values.convertAll(jobs, ({ value }) => base.values.encode(tx, value, cells.jobs))
+  return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job, tagOf(job.value)))
+}

@@ -1,0 +1,80 @@
+/**
+ * Measures the backlog of a job queue: how many jobs are in each state, and how long the oldest has waited.
+ *
+ * Jobs of a *group* are not all in the waiting list. A group has a limited number of *slots*, and its further jobs wait
+ * in a queue of that group until a slot is free. So the oldest job may be in the waiting list, in the delayed list, or
+ * in a group.
+ */
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { peekWithOwnWrites } from "../../../stm/run/ownWrites.ts"
+import type { JobCells } from "../stored/JobCells.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
+import { firstOf } from "../stored/limits/groups.ts"
+import { states } from "../types/JobSchemas.ts"
+import type { State } from "../types/JobTypes.ts"
+
+export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, number>> => {
+  cells.prefetchCounts(tx)
+  // The cast is right, because the object has an entry for each state.
+  return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
+}
+
+/**
+ * The waiting list is sorted by priority first, so each priority has its own oldest job. Finding it costs a round trip,
+ * so `oldestAge` looks at so many priorities at most.
+ */
+const maxPriorities = 16
+
+/** `oldestAge` reads so many slots at most, and then the wait queues of the groups whose slots have the oldest jobs. */
+const maxSlots = 2_048
+const maxGroups = 128
+
+/**
+ * Returns since when the oldest job has waited for a slot of its group, or for the end of the group's hold or rate
+ * limit.
+ */
+const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
+  const all = peekWithOwnWrites(tx, slots).map((item) => cells.groups.slotAt(item))
+  // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.
+  const paused = new Set(
+    all.flatMap(({ group, heldSince, place }) => (heldSince !== undefined && place[0] === "blocked" ? [group] : []))
+  )
+  const taken = all.filter(({ group }) => !paused.has(group))
+  const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
+  const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
+  tx.prefetch([], queues)
+  const queued = queues.flatMap((queue) => peekWithOwnWrites(tx, queue)).map((entry) => cells.jobAt(entry).record.ready)
+  return Math.floor(Math.min(...queued, ...taken.flatMap(({ heldSince }) => heldSince ?? [])))
+}
+
+/**
+ * Returns for how many milliseconds the oldest job has waited that could start, or 0. A delayed job that is due counts,
+ * too, because it stays delayed if no worker runs. Workers change these lists all the time, so the reads stay out of
+ * the read set. Otherwise the transaction would keep conflicting.
+ */
+export const oldestAge = (tx: TxView, cells: JobCells): number => {
+  const { delayed, waiting } = cells.lists
+  const now = tx.nowMillis()
+  const firstDelayed = { start: delayed, end: prefixEnd(delayed), limit: 1 }
+  const slots = { ...keysAfter(cells.groups.slots), limit: maxSlots }
+  const firstWaiting = (start: Key) => ({ start, end: prefixEnd(waiting), limit: 1 })
+  tx.prefetch([], [firstDelayed, slots, firstWaiting(waiting)])
+  const [due] = peekWithOwnWrites(tx, firstDelayed)
+  let oldest = Math.min(
+    now,
+    due === undefined ? now : cells.timeAt("delayed", due.key),
+    oldestInGroups(tx, cells, slots)
+  )
+  let start = waiting
+  for (let i = 0; i < maxPriorities; i++) {
+    const [first] = peekWithOwnWrites(tx, firstWaiting(start))
+    if (first === undefined) break
+    const { ready, since = ready } = cells.jobAt(first).record
+    oldest = Math.min(oldest, Math.floor(since))
+    start = prefixEnd(first.key.slice(0, decodePart(first.key, waiting.length).next))
+  }
+  return now - oldest
+}

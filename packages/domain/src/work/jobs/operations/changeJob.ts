@@ -1,0 +1,47 @@
+/** Implements `change` of a `DJobs` queue: gives a job that has not started another time or priority. */
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { isDone } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import * as Groups from "../stored/limits/groups.ts"
+import { finiteMillis, invalidJobInput, newJob } from "../stored/newJob.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+import { isDue } from "../stored/times/deadlines.ts"
+import type { JobChange } from "../types/AddTypes.ts"
+import { checkOptionNames } from "../types/optionNames.ts"
+import { findAddedJob, type JobQueue } from "./JobQueue.ts"
+
+/**
+ * Gives a job the new `record`, with the state and the time of `time`. A job that was due must get a time in the
+ * future. It leaves its group, which it would otherwise hold up until then.
+ */
+const reschedule = (tx: TxView, cells: JobStates, job: StoredJob, record: JobRecord, time: JobRecord): void => {
+  const { delayedAt, ready, state } = time
+  const follows = record.follows && { ...record.follows, isDelayed: state === "delayed" || undefined }
+  const moved = { ...record, state, ready, delayedAt, follows, setAside: undefined }
+  if (!isDue(job.record)) return cells.move(tx, job, moved)
+  const outside: JobRecord = { ...moved, ...Groups.outside, state: follows === undefined ? state : "blocked" }
+  Groups.leave(tx, cells, job, (leaving) => cells.replace(tx, leaving, { ...job, record: outside }))
+}
+
+export const changeJob = <A>(queue: JobQueue<A>, tx: TxView, id: string, change: JobChange): boolean => {
+  const { cells } = queue
+  checkOptionNames("change", change)
+  const first = findAddedJob(queue, tx, id)
+  const given = newJob(tx, { ...change, id }).record
+  if (first?.record.schedule !== undefined)
+    throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`repeat\` changes a schedule`)
+  const job = first && (cells.nextOf(tx, first) ?? first)
+  if (job === undefined || isDone(job.record) || job.record.state === "active" || job.record.cancel !== undefined)
+    return false
+  const { priority, startBy, startWithin } = job.record
+  const hasTime = (change.at ?? change.delay) !== undefined
+  const record = {
+    ...job.record,
+    priority: change.priority ?? priority,
+    startBy: hasTime && startWithin !== undefined ? finiteMillis(Math.floor(given.ready) + startWithin) : startBy
+  }
+  if (hasTime && (given.state === "delayed" || !isDue(record))) reschedule(tx, cells, job, record, given)
+  else cells.replace(tx, job, { ...job, record })
+  return true
+}

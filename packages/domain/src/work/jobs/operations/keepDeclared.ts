@@ -1,0 +1,60 @@
+/**
+ * The caller's side of `declareSchedules`. It declares a set of schedules, and then asks every 15 seconds whether that
+ * set is in force. One such question is a *look*. If another set is in force, the process opens a *challenge*, which it
+ * wins unless a process with that other set answers. `declaredSchedules.ts` has the rules.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import type { StoreError } from "../../../backend/StoreError.ts"
+
+/** The time between two looks of a process, in milliseconds. */
+export const lookIntervalMillis = 15_000
+
+/**
+ * After so many looks, which take five minutes, a challenge without an answer succeeds. Kubernetes waits up to that long
+ * before it restarts a process that keeps crashing.
+ */
+export const maxUnansweredLooks = 20
+
+/** What a process has learned of its set. `challenge` is the number of the open challenge, unless the set is in force. */
+export const Standing = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
+export type Standing = typeof Standing.Type
+
+/** What a process says in each look after its first. `isOverdue`: its challenge has had no answer for long enough. */
+export const Look = Schema.Struct({ ...Standing.fields, isOverdue: Schema.Boolean })
+export type Look = typeof Look.Type
+
+export const keepDeclared = Effect.fnUntraced(function* <R>(
+  queue: string,
+  look: (last: Look | undefined) => Effect.Effect<Standing, StoreError, R>,
+  detach: (self: Effect.Effect<never, never, R>) => Effect.Effect<never, never, R>
+): Effect.fn.Return<void, StoreError, R | Scope.Scope> {
+  const label = `Job queue ${JSON.stringify(queue)}`
+  const log = ({ challenge }: Standing) =>
+    Effect.logInfo(
+      challenge === undefined
+        ? `${label}: the schedules of this process are in force now`
+        : `${label}: another process has declared other schedules. Those of this process take effect five minutes after the last such process has ended`
+    )
+  let last = yield* look(undefined)
+  let unanswered = 0
+  if (last.challenge !== undefined) yield* log(last)
+  const again = Effect.gen(function* () {
+    yield* Effect.sleep(lookIntervalMillis)
+    const before = last
+    last = yield* look({ ...before, isOverdue: unanswered + 1 >= maxUnansweredLooks })
+    unanswered = last.challenge !== undefined && last.challenge === before.challenge ? unanswered + 1 : 0
+    if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
+  })
+  // While the store is down, the other processes can't answer either. So the count begins anew. The next look is
+  // the retry, and workers log the outage.
+  const despiteErrors = Effect.catch(again, ({ isOutage, message }) => {
+    unanswered = 0
+    if (isOutage) return Effect.void
+    return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${message}`)
+  })
+  yield* Effect.forkScoped(detach(Effect.forever(despiteErrors)))
+})

@@ -1,0 +1,92 @@
+/** Implements `get` and `list` of a job queue. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import { successor } from "../../../core/keys/Key.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { attemptsOf, listPositionOf } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import { invalidJobInput } from "../stored/newJob.ts"
+import { copy, decodeProgress } from "../stored/outputs/outputCodec.ts"
+import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
+import type { Filter } from "../types/BulkTypes.ts"
+import { states } from "../types/JobSchemas.ts"
+import type { Job, State } from "../types/JobTypes.ts"
+import { searchOf } from "./bulkSteps.ts"
+import { findJobs } from "./findJobs.ts"
+import { findAddedJob, type JobQueue, shownValue } from "./JobQueue.ts"
+
+/** How many jobs or schedules a list has by default. */
+export const defaultPageJobs = 100
+
+/** Most jobs or schedules of one list. They must fit into one response of the store. */
+export const maxPageJobs = 10_000
+
+const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: TxView, stored: StoredJob): Job<A, B> => {
+  const { id, record } = stored
+  const { added, failure, finished, priority, progress, ready, session, started } = record
+  return {
+    id,
+    ...(record.name !== undefined && { name: record.name }),
+    // The cast is right, because callers never pass a `used` record, which only reserves the id of a job that is gone.
+    state: record.state as State,
+    ...shownValue(queue, tx, stored),
+    result: optionOf(tx, results, id, record.result),
+    priority,
+    attempts: attemptsOf(record),
+    failure,
+    progress: progress === undefined ? undefined : decodeProgress(id, progress),
+    ...(record.checkpoint && { checkpoint: copy(record.checkpoint.value) }),
+    addedMillis: added,
+    readyMillis: ready,
+    startedMillis: started,
+    finishedMillis: finished,
+    repeats: record.schedule !== undefined,
+    maxAttempts: record.maxAttempts,
+    isCancelling: record.cancel !== undefined,
+    timeoutMillis: record.timeout,
+    session,
+    group: record.group && { ...record.group, position: record.position },
+    children: record.children ?? 0,
+    parents: (record.parents ?? []).map(({ id, queue }) => ({ queue, id }))
+  }
+}
+
+export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, id: string) =>
+  queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
+    const first = findAddedJob(queue, tx, id)
+    if (first === undefined || first.record.state === "used") return Option.none()
+    // If a second job with this id waits to run after the first, the caller gets that newer one.
+    return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
+  })
+
+export const listJobs = <A, B>(
+  queue: JobQueue<A>,
+  results: Outputs<B> | undefined,
+  filter: State | Filter<A>,
+  {
+    after,
+    limit = defaultPageJobs
+  }: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined } = {}
+) => {
+  const { base, catchUp, cells } = queue
+  const checkLimit = () => wholeNumber("The limit", limit, 1, maxPageJobs)
+  const show = (tx: TxView, jobs: ReadonlyArray<StoredJob>) =>
+    base.values.convertAll(jobs, (job) => toJob(queue, results, tx, job))
+  if (typeof filter !== "string") {
+    const checked = Effect.andThen(
+      base.operation("list", (tx) => catchUp.observe(tx, checkLimit)),
+      searchOf(filter)
+    )
+    return Effect.flatMap(checked, (search) => findJobs(queue, search, { after, limit }, show))
+  }
+  return base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
+    checkLimit()
+    if (!states.includes(filter)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(filter)}`)
+    const start =
+      after === undefined ? cells.lists[filter] : successor(cells.listKey(after.id, listPositionOf(after, filter)))
+    const jobs = catchUp.observe(tx, () => cells.listPage(tx, filter, start, limit))
+    tx.prefetch(cells.valueKeys(jobs), [])
+    return show(tx, jobs)
+  })
+}

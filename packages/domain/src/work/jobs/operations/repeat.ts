@@ -1,0 +1,138 @@
+/**
+ * Sets and lists the schedules of a `DJobs` queue. A schedule is stored as a delayed job. When it is due, `JobStates`
+ * adds a real job, and delays the schedule until its next time.
+ */
+import * as Cron from "effect/Cron"
+import type * as Duration from "effect/Duration"
+import { millisOf } from "../../../backend/input/durations.ts"
+import { successor } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { isDone, JobCells } from "../stored/JobCells.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } from "../stored/newJob.ts"
+import { cronOf, storedCron } from "../stored/times/StoredCron.ts"
+import * as StoredSchedule from "../stored/times/StoredSchedule.ts"
+import { Overlap } from "../types/JobSchemas.ts"
+import { checkOptionNames } from "../types/optionNames.ts"
+import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
+import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
+
+/** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
+const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
+
+const intervalOf = (given: Duration.Input): number => {
+  // The types forbid a cron string here, but a caller without types may pass one. This gives a helpful error.
+  if (typeof given === "string" && cronPattern.test(given)) {
+    const text = JSON.stringify(given)
+    throw invalidJobInput(
+      `A schedule takes a Cron or an interval, not the string ${text}. Use Cron.parseUnsafe(${text})`
+    )
+  }
+  const millis = millisOf("The interval of a schedule", given)
+  if (Number.isSafeInteger(millis) && millis > 0) return millis
+  throw invalidJobInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
+}
+
+const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): StoredSchedule.StoredSchedule => {
+  const start = options.start === undefined ? undefined : dateMillis("A schedule cannot start", options.start)
+  const end = options.end === undefined ? undefined : dateMillis("A schedule cannot end", options.end)
+  if (start !== undefined && end !== undefined && end < start)
+    throw invalidJobInput("A schedule cannot end before it starts")
+  const overlap = oneOf("overlap", Overlap.literals, options.overlap ?? "skip")
+  const startWithin =
+    options.startWithin === undefined ? undefined : positiveMillis("The time of startWithin", options.startWithin)
+  return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap, startWithin }
+}
+
+/** A schedule that was checked and encoded. `next` is its first time from now on. */
+export interface PlannedSchedule {
+  readonly id: string
+  readonly record: JobRecord
+  readonly schedule: StoredSchedule.StoredSchedule
+  readonly value: Value
+  readonly next: number
+}
+
+export const planSchedule = <A>(
+  queue: JobQueue<A>,
+  tx: TxView,
+  id: string,
+  times: Cron.Cron | Duration.Input,
+  value: A,
+  options: RepeatOptions = {}
+): PlannedSchedule => {
+  const { base, cells } = queue
+  checkOptionNames("schedule", options)
+  const { group, maxAttempts, name, priority, timeout } = options
+  const { record } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
+  const schedule = scheduleOf(times, options)
+  const next = StoredSchedule.timeAfter(schedule, tx.nowMillis())
+  if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
+  return { id, record, schedule, value: base.values.encode(tx, value, cells.jobs), next }
+}
+
+/**
+ * Stores a schedule, in the place of an earlier one with its id. Throws `StoreError` if an unfinished job has the id.
+ */
+export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedSchedule): void => {
+  const { id, next, record, schedule, value } = planned
+  const { cells } = queue
+  const now = tx.nowMillis()
+  const before = findAddedJob(queue, tx, id)
+  const old = before?.record.schedule
+  if (before !== undefined && old === undefined && !isDone(before.record)) {
+    throw invalidJobInput(
+      `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
+    )
+  }
+  noteValueRemoval(queue, tx, id)
+  const time =
+    old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
+  const ready = StoredSchedule.unlessEnded(schedule, time)
+  // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
+  // even long after these have ended. Nothing is stored then, and an earlier schedule with this id is deleted.
+  if (ready === undefined) return old && cells.delete(tx, before!)
+  const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
+  cells.put(tx, before, { id, value, record: { ...record, state: "delayed", ready, schedule: stored } })
+}
+
+export const listSchedules = <A>(
+  queue: JobQueue<A>,
+  tx: TxView,
+  after: string | undefined,
+  limit: number
+): ReadonlyArray<JobSchedule<A>> => {
+  const { base, cells, ids } = queue
+  if (after !== undefined) ids.encode(cells.jobs, after)
+  const { end, start } = keysAfter(cells.schedules)
+  const found = tx
+    .range({ start: after === undefined ? start : successor(start + encodePart(after)), end, limit })
+    // The last part of the key is the id.
+    .map(({ key }) => decodePart(key, start.length).part as string)
+  JobCells.prefetchJobs(
+    tx,
+    found.map((id) => [cells, id])
+  )
+  const jobs = found.map((id) => cells.getJob(tx, id)!)
+  tx.prefetch(cells.valueKeys(jobs), [])
+  return base.values.convertAll(jobs, (job) => {
+    const { id, record } = job
+    const { end, last, overlap, skipped = 0, start, times } = record.schedule!
+    return {
+      id,
+      ...shownValue(queue, tx, job),
+      times: typeof times === "number" ? times : cronOf(times),
+      startMillis: start,
+      endMillis: end,
+      overlap,
+      priority: record.priority,
+      nextMillis: record.ready,
+      lastJob: last === undefined ? undefined : StoredSchedule.scheduledId(id, last),
+      skipped
+    }
+  })
+}

@@ -1,0 +1,138 @@
+/**
+ * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run at
+ * once. Each of these has a *slot*, and the others are in the group's *wait queue*.
+ *
+ * There is a cell for each slot, and there are cells that count the other jobs. `JobCells` keeps them in step with the
+ * jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
+ * cell with its pause and its rate limit.
+ */
+import type { Range } from "../../../core/commits/Commit.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
+
+/** The part of a transaction that writes derived cells. */
+export type Writes = Pick<TxView, "set" | "add" | "delete">
+
+/**
+ * A slot of a group, and the job that has it. When a group is paused, its slots tell where its jobs are in the waiting
+ * list.
+ */
+export interface Slot {
+  readonly group: string
+  readonly slot: number
+  readonly id: string
+  readonly place: Place
+  readonly concurrency: number
+  readonly added: number
+  /** Only set while the group's gate holds the job back. It is the time at which the job began to wait. */
+  readonly heldSince?: number | undefined
+}
+
+const slotOf = ({ id, record }: StoredJob): Omit<Slot, "group" | "slot"> => ({
+  id,
+  place: placeOf(record),
+  concurrency: record.group!.concurrency,
+  added: record.added,
+  heldSince: record.isHeld === true ? record.since : undefined
+})
+
+export class GroupCells {
+  /** `(name, null, "slot", group, slot)`: a cell for each job that counts towards the limit of its group. */
+  readonly slots: Key
+  /** `(name, null, "gate", group)`: the controls of a group, and its latest starts (`gates.ts`). */
+  readonly gates: Key
+  /**
+   * `(name, null, "lapse", time, group)`: an index of the gates by when their hold and their recorded starts are over,
+   * so that these can be deleted.
+   */
+  readonly lapses: Key
+  /** `(name, null, "queued", group)`: the length of a group's wait queue. */
+  private readonly lengths: Key
+  /** `(name, null, "outside", group, state, id, serial)`: the unfinished jobs that have not joined their group yet. */
+  private readonly outsidePrefix: Key
+  /** A transaction that fills a large group reads all its slots for each job. So each cell is decoded only once. */
+  private readonly decoded = new WeakMap<Value, Slot>()
+
+  constructor(name: string) {
+    const others = encode([name, null])
+    this.slots = others + encodePart("slot")
+    this.gates = others + encodePart("gate")
+    this.lapses = others + encodePart("lapse")
+    this.lengths = others + encodePart("queued")
+    this.outsidePrefix = others + encodePart("outside")
+  }
+
+  /** The prefixes of the cells that follow from the entries alone. */
+  get derivedPrefixes(): ReadonlyArray<Key> {
+    return [this.slots, this.lengths, this.outsidePrefix]
+  }
+
+  gateKey(group: string): Key {
+    return this.gates + encodePart(group)
+  }
+
+  lengthKey(group: string): Key {
+    return this.lengths + encodePart(group)
+  }
+
+  outside(group: string, state: "delayed" | "blocked"): Range {
+    return keysAfter(this.outsidePrefix + encode([group, state]))
+  }
+
+  /** Returns the cell that counts a job of a group, if the job is delayed or blocked, and has not joined that group. */
+  outsideKey({ id, record: { group, position, serial = 0, slot, state } }: StoredJob): Key | undefined {
+    if ((slot ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
+    return this.outsidePrefix + encode([group!.key, state, id, serial])
+  }
+
+  /**
+   * Returns the range of a group's slots.
+   *
+   * The range is reversed so that each read in a transaction asks for the same range, which a prefetch can then cover.
+   * When a range is read forwards a second time, the journal skips the beginning that it knows to be empty. That
+   * shorter range would not match the one that was prefetched.
+   */
+  slotRange(group: string): Range {
+    return { ...keysAfter(this.slots + encodePart(group)), reverse: true }
+  }
+
+  /** Returns the slots of a group that jobs have, by their numbers. */
+  slotsOf(tx: TxView, group: string): ReadonlyArray<Slot> {
+    return tx
+      .range(this.slotRange(group))
+      .map((item) => this.slotAt(item))
+      .toReversed()
+  }
+
+  slotAt({ key, value }: Item): Slot {
+    const known = this.decoded.get(value)
+    if (known !== undefined) return known
+    const group = decodePart(key, this.slots.length)
+    // The casts are right, because only `update` writes these cells.
+    const slot = decodePart(key, group.next).part as number
+    return this.decoded.set(value, { ...(jsonOf(value) as Slot), group: group.part as string, slot }).get(value)!
+  }
+
+  /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
+  update(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
+    const [from, to] = [this.slotKey(before), this.slotKey(after)]
+    if (from !== undefined && from !== to) tx.delete(from)
+    if (to !== undefined && (from !== to || JSON.stringify(slotOf(before!)) !== JSON.stringify(slotOf(after!))))
+      tx.set(to, jsonValue(slotOf(after!)))
+    const [left, joined] = [before, after].map((job) =>
+      job?.record.position === undefined ? undefined : job.record.group!.key
+    )
+    if (left === joined) return
+    if (left !== undefined) tx.add(this.lengthKey(left), -1)
+    if (joined !== undefined) tx.add(this.lengthKey(joined), 1)
+  }
+
+  private slotKey(job: StoredJob | undefined): Key | undefined {
+    return job?.record.slot === undefined ? undefined : this.slots + encode([job.record.group!.key, job.record.slot])
+  }
+}

@@ -1,0 +1,70 @@
+/**
+ * Lets a new job wake one idle worker instead of all. An idle worker puts a cell into a list, and waits until that cell
+ * is gone. A transaction that makes a job ready lets the store delete the first cell of the list. That needs no read,
+ * so it never conflicts.
+ *
+ * Each wake-up must lead to a take, or its job would wait although other workers are idle. So a worker that leaves the
+ * list without taking wakes another worker. So does the cleanup after a worker that has died.
+ */
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { wakeKeyPart } from "../../../core/keys/WakeKeys.ts"
+import { fromCounter } from "../../../core/values/Value.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+
+const marker = fromCounter(0)
+
+export class IdleWorkers {
+  /**
+   * Prefix of the list: `(name, null, "idle", running, began, since, session, wakeKey)`.
+   *
+   * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
+   * to one process, whose code and caches stay warm, while the others sleep. The *scheduler*, the one worker that does
+   * the queue's timed work, is the newest worker (`Maintenance.ts`). It is therefore rarely the process that gets the
+   * jobs, and can wake another worker if that process dies.
+   */
+  readonly list: Key
+
+  constructor(name: string) {
+    this.list = encode([name, null, "idle"])
+  }
+
+  /** Adds a worker to the list. */
+  join(tx: TxView, key: Key): void {
+    tx.set(key, marker)
+  }
+
+  /**
+   * Returns the key of a worker's cell in the list. `running` is the number of its running jobs, and `began` is when it
+   * first looked for jobs. `since` is when it joins now, and must be unique within the session.
+   */
+  keyOf(running: number, began: number, since: number, session: string): Key {
+    return this.list + encode([running, began, since]) + this.endOf(session)
+  }
+
+  /** Returns the last two parts of each wake key of a session. All these wake keys are on one channel. */
+  endOf(session: string): Key {
+    return encodePart(session) + wakeKeyPart(this.list + session)
+  }
+
+  /** Removes the cell of a worker, whether it was woken or not. */
+  leave(tx: TxView, key: Key): void {
+    tx.delete(key)
+  }
+
+  wakeOne(tx: TxView): void {
+    tx.take(this.list, 1)
+  }
+
+  /**
+   * Removes the cells of the workers of a session that has ended. One of these workers may have been woken for a job
+   * that it never took, so this wakes another worker.
+   */
+  removeSession(tx: TxView, session: string): void {
+    const suffix = this.endOf(session)
+    for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {
+      if (key.endsWith(suffix)) this.leave(tx, key)
+    }
+    this.wakeOne(tx)
+  }
+}

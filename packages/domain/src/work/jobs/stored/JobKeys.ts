@@ -1,0 +1,269 @@
+/**
+ * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and its *record*
+ * (state, priority, times and so on), in the list of its state. Beside the states there is the list `used`, for jobs
+ * that are gone, but whose id or result is still kept. The key of the entry follows from the record.
+ *
+ * A worker's *take* of waiting jobs must not conflict with other workers. So the store itself moves the entries from
+ * the waiting list to the active list. In that step it can change an entry's key, but not its content. Therefore in
+ * these two lists the state, the priority, the time, and a run's session and start are only in the key. The stored
+ * record leaves them out.
+ */
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import { wakeKeyPart } from "../../../core/keys/WakeKeys.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import type { Item } from "../../../stm/kernel/TxView.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import { idSuffix, idWithout, type Position } from "./generatedIds.ts"
+import { decodeJob, encodeJob, type JobRecord, type ListPosition, plainRecord } from "./JobValue.ts"
+
+/**
+ * A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record.
+ */
+export interface StoredJob {
+  readonly id: string
+  readonly record: JobRecord
+  readonly value: Value | undefined
+}
+
+/** The states whose lists are ordered by a time alone. */
+export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
+
+type List = JobRecord["state"]
+
+/**
+ * Where an entry is: its list, and the parts of its key before the id. An active job still has the place that it had in
+ * the waiting list.
+ */
+export type Place =
+  | readonly ["waiting", priority: number, ready: number]
+  | readonly ["blocked", group: string | null, position: number]
+  | readonly [TimedState, millis: number]
+
+const lists = [...JobSchemas.states, "used"] as const
+
+const keysOfLists = (prefix: Key) =>
+  Object.fromEntries(lists.map((list) => [list, prefix + encodePart(list)])) as Record<List, Key>
+
+/** Bytes of a number in a key. */
+const numberLength = 9
+
+/**
+ * A generated id ends with the job's priority and time. Keys in the waiting and the active list have these two already,
+ * so they store only the rest of such an id. Any other id is stored whole, after this marker.
+ */
+const wholeId = encodePart(true)
+
+/** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
+export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
+
+/** Returns until when a job that is gone still needs a `used` record, to keep its id taken or its result readable. */
+export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
+  Math.max(uniqueUntil, finished + keepResult)
+
+/**
+ * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: if the
+ * prefix ends in a string, it would also cover longer strings that continue with a zero byte.
+ */
+export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+/** Whether a list is one of the two between which a take moves entries. */
+export const isTaken = (state: List): state is "waiting" | "active" => state === "waiting" || state === "active"
+
+/**
+ * Whether a due job may become ready ahead of jobs that were due earlier, because of its priority. A job of a group may
+ * not until it has a slot there (`groups.ts`), because jobs must join their group in order.
+ */
+export const mayPass = ({ group, slot }: JobRecord): boolean => group === undefined || slot !== undefined
+
+/**
+ * Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time.
+ */
+export const placeOf = (at: ListPosition): Place => {
+  const { finished, group, position, priority, ready, state } = at
+  if (isTaken(state)) return ["waiting", priority, ready]
+  // In the blocked list, jobs that wait for other jobs come first. The wait queues of the groups follow.
+  if (state === "blocked") return position === undefined ? [state, null, ready] : [state, group!.key, position]
+  return [state, state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!]
+}
+
+/** Whether a field of a waiting or active job follows from the key of its entry, and so need not be stored. */
+const isInKey = (field: string, { added, ready }: JobRecord): boolean =>
+  field === "added" ? added === Math.floor(ready) : keyFields.has(field)
+
+const keyFields = new Set(["state", "priority", "ready", "session", "started"])
+
+/** Returns the value of a job's entry. */
+export const entryOf = ({ record, value }: StoredJob): Value => {
+  if (!isTaken(record.state)) return encodeJob({ record, value })
+  // Copies the fields that are not in the key. Destructuring with `...rest` would be six times slower than this loop.
+  let rest: Record<string, unknown> | undefined
+  let field: keyof JobRecord
+  for (field in record) if (record[field] !== undefined && !isInKey(field, record)) (rest ??= {})[field] = record[field]
+  return encodeJob({ record: rest ?? plainRecord, value })
+}
+
+/** Returns the part of a key that is the same in the waiting and the active list: priority, time and id. */
+const takenPart = (id: string, position: Position): Key => {
+  const short = idWithout(id, position)
+  const idPart = short === undefined ? wholeId + encodePart(id) : encodePart(short)
+  return encodePart(position.priority) + encodePart(position.ready) + idPart
+}
+
+export class JobKeys {
+  readonly name: string
+  /** `(name, false, state)`: the lists. */
+  readonly lists: Readonly<Record<List, Key>>
+  /** `(name, false)`: all lists. */
+  readonly entries: Key
+  /** `(name, true, id)`: the *locator* of an id, which has the `Place` of its job. */
+  readonly jobs: Key
+  /** `(name, null, "next", id)`: the locator of a next job, which was added while the job with the same id ran. */
+  readonly next: Key
+  /** `(name, null, "value", id, serial)`: the values that are too large for their entries. */
+  readonly values: Key
+  /** `(name, null, "outcome", id, serial)`: how a job has ended whose id a newer job has now (`outcomes.ts`). */
+  readonly outcomes: Key
+  /**
+   * Key of the cell that names the scheduler: `(name, null, "scheduler", wakeKey)`. The scheduler is the one worker
+   * that makes delayed jobs ready (`Maintenance.ts`).
+   */
+  readonly scheduler: Key
+  /** `(name, null, "urgent", priority, time, id)`: an index of the delayed jobs that have a priority (`dueJobs.ts`). */
+  readonly urgent: Key
+  /**
+   * `(name, null, "failing", failures, id)`: an index of the delayed jobs that have failed. In the delayed list itself,
+   * they would be hard to find among many planned jobs.
+   */
+  readonly failing: Key
+  /** `(name, null, "failing jobs")`: the counter of the cells in `failing`. */
+  readonly failingCounter: Key
+  /** `(name, null, "set aside", since, time, id)`: an index of the delayed jobs that a process could not read. */
+  readonly setAside: Key
+  /**
+   * `(name, null, "set aside jobs", wakeKey)`: the counter of the cells in `setAside`. It is a wake key with the same
+   * channel as `scheduler`.
+   */
+  readonly setAsideCounter: Key
+  /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
+  readonly children: Key
+  /**
+   * `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`OutputCells.ts`).
+   */
+  readonly parentQueues: Key
+  /**
+   * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and
+   * listing them would otherwise have to read all of these.
+   */
+  readonly schedules: Key
+  /** `(name, null, "schedule set", set)`: the declared sets of schedules. */
+  readonly scheduleSets: Key
+  private readonly counters: Readonly<Record<List, Key>>
+
+  constructor(name: string) {
+    this.name = name
+    const others = encode([name, null])
+    this.entries = encode([name, false])
+    this.lists = keysOfLists(this.entries)
+    this.counters = keysOfLists(others)
+    this.jobs = encode([name, true])
+    this.next = others + encodePart("next")
+    this.values = others + encodePart("value")
+    this.outcomes = others + encodePart("outcome")
+    this.scheduler = others + encodePart("scheduler") + wakeKeyPart(name)
+    this.urgent = others + encodePart("urgent")
+    this.failing = others + encodePart("failing")
+    this.failingCounter = others + encodePart("failing jobs")
+    this.setAside = others + encodePart("set aside")
+    this.setAsideCounter = others + encodePart("set aside jobs") + wakeKeyPart(name)
+    this.children = others + encodePart("children")
+    this.parentQueues = others + encodePart("parent queue")
+    this.schedules = others + encodePart("schedule")
+    this.scheduleSets = others + encodePart("schedule set")
+  }
+
+  /**
+   * Returns the key of the counter of the jobs in a state. The store's take changes no counter, so waiting and active
+   * jobs share one.
+   */
+  counterKey(state: List): Key {
+    return this.counters[state === "active" ? "waiting" : state]
+  }
+
+  /** Returns the key of a job in the index of priorities. Most jobs have the default priority, and don't pay for it. */
+  urgentKey({ id, record }: StoredJob): Key | undefined {
+    if (record.state !== "delayed" || record.priority === 0) return undefined
+    return this.urgent + encode([record.priority, record.ready, id])
+  }
+
+  /**
+   * Returns the key of a job in the index of failing jobs. The index sorts by the number of all failures of a job,
+   * including those before a `retry`.
+   */
+  failingKey({ id, record: { failure, logged = 0, state } }: StoredJob): Key | undefined {
+    return state === "delayed" && failure !== undefined ? this.failing + encode([logged, id]) : undefined
+  }
+
+  setAsideKey({ id, record: { delayedAt = 0, ready, setAside, state } }: StoredJob): Key | undefined {
+    return state === "delayed" && setAside !== undefined ? this.setAside + encode([delayedAt, ready, id]) : undefined
+  }
+
+  valueKey(id: string, serial = 0): Key {
+    return this.values + encodePart(id) + encodePart(serial)
+  }
+
+  /** Returns the key of a job's entry. */
+  listKey(id: string, at: ListPosition): Key {
+    if (at.state !== "active") return this.keyAt(id, placeOf(at))
+    return this.lists.active + takenPart(id, at) + runSuffix(at.session!, at.started!)
+  }
+
+  keyAt(id: string, place: Place): Key {
+    const list = this.lists[place[0]]
+    if (place[0] === "waiting") return list + takenPart(id, { priority: place[1], ready: place[2] })
+    return list + encodePart(place[1]) + (place[0] === "blocked" ? encodePart(place[2]) : "") + encodePart(id)
+  }
+
+  /** Returns the range that holds a waiting job's entry after the store has moved that entry to the active list. */
+  runsOf(waitingKey: Key): Range {
+    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
+    return { start, end: prefixEnd(start), limit: 1 }
+  }
+
+  /** Returns the `runSuffix` in the key of an active entry. */
+  runAt(key: Key): Key {
+    const at = this.lists.active.length + 2 * numberLength
+    return key.slice(decodePart(key, key[at] === wholeId ? at + 1 : at).next)
+  }
+
+  /** The time in the key of an entry, in whole milliseconds. */
+  timeAt(state: TimedState, key: Key): number {
+    return Math.floor(decodePart(key, this.lists[state].length).part as number)
+  }
+
+  /** Returns the job of an entry in any list. */
+  jobAt({ key, value: entry }: Item): StoredJob {
+    const { record, value } = decodeJob(entry)
+    // The casts are right, because `listKey` and `entryOf` have made this cell.
+    const list = decodePart(key, this.entries.length)
+    const state = list.part as List
+    const first = decodePart(key, list.next)
+    if (!isTaken(state)) {
+      const id = decodePart(key, first.next + (state === "blocked" ? numberLength : 0)).part as string
+      return { id, record: record as JobRecord, value }
+    }
+    const priority = first.part as number
+    const ready = decodePart(key, first.next).part as number
+    const at = first.next + numberLength
+    const isWhole = key[at] === wholeId
+    const idPart = decodePart(key, isWhole ? at + 1 : at)
+    const id = (idPart.part as string) + (isWhole ? "" : idSuffix({ priority, ready }))
+    const added = Math.floor(ready)
+    if (state === "waiting") return { id, record: { added, ...record, state, priority, ready }, value }
+    const { next, part: session } = decodePart(key, idPart.next)
+    const started = decodePart(key, next).part as number
+    return { id, record: { added, ...record, state, priority, ready, session: session as string, started }, value }
+  }
+}

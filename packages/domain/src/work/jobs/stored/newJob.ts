@@ -1,0 +1,278 @@
+/** Makes the id and the record of a new job from the options of `DJobs.add`. Checks the options first. */
+import * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import { hasProperty } from "effect/Predicate"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import { invalidInput, limitExceeded } from "../../../backend/errors.ts"
+import { millisOf } from "../../../backend/input/durations.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { StoreClient } from "../../../stm/client/StoreClient.ts"
+import { limitsOf } from "../../../stm/kernel/refusals.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { AddOptions } from "../types/AddTypes.ts"
+import { traceOf } from "../worker/observeRun.ts"
+import { idSuffix, stepsPerMilli } from "./generatedIds.ts"
+import type { Group, JobRecord } from "./JobValue.ts"
+
+/** What an engine remembers to give its new jobs unique ids and times. */
+interface AddedJobs {
+  /** The beginning of the ids that this engine generates. No other engine has the same. */
+  readonly prefix: string
+  count: number
+  /** The latest time that a transaction of this engine had when it added or started a job. */
+  millis: number
+  /** The last result of `uniqueMillis`. */
+  lastMillis: number
+}
+
+const byEngine = sharedByCopies("addedJobs", () => new WeakMap<object, AddedJobs>())
+
+/** Characters of an engine's name that new ids begin with: 72 random bits. */
+const prefixCharacters = 12
+
+/**
+ * A transaction keeps its time while it reads, so it may lag behind others. A lag of more than this many milliseconds
+ * means that the clock was set back.
+ */
+const maxLagMillis = 60_000
+
+/**
+ * Most characters of an id. A take makes the key of a job's entry longer. If that key exceeded `keyBytes`, the store
+ * would refuse every take, and the job would block all jobs behind it.
+ */
+const maxJobIdCharacters = 1_000
+
+/**
+ * Bytes of `keyBytes` that an id must leave for the other parts of an entry's key, but at most half of `keyBytes`. This
+ * matters on stores with short keys.
+ */
+export const reservedKeyBytes = 1_024
+
+/** Most characters of the name of a job. */
+const maxJobNameCharacters = 100
+
+/** Most characters of the key of a group. It is a part of the keys of entries, too. */
+const maxGroupCharacters = 200
+
+/**
+ * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the slot of each of these
+ * jobs.
+ */
+const maxGroupConcurrency = 1_000
+
+/** Turns an infinite time into the largest number, because records are JSON, which has no infinity. */
+export const finiteMillis = (millis: number): number => Math.min(millis, Number.MAX_VALUE)
+
+/** An error for input that makes no sense. */
+export const invalidJobInput = (message: string): StoreError => invalidInput(`${message}. Nothing was done`)
+
+/** An error such as "The id of a job has 1001 characters, and at most 1000 are allowed". */
+export const jobLimitExceeded = (
+  subject: string,
+  unit: string,
+  limit: string,
+  max: number,
+  actual: number
+): StoreError => {
+  const message = `${subject} ${actual} ${unit}, and at most ${max} are allowed (${limit}). Nothing was done. Use fewer ${unit}`
+  return limitExceeded(message, { limit, max, actual })
+}
+
+/** Throws `StoreError` (`InvalidInput`) unless the time is longer than 0. */
+export const positiveMillis = (subject: string, time: Duration.Input): number => {
+  const millis = millisOf(subject, time)
+  if (millis <= 0) throw invalidJobInput(`${subject} must be longer than 0 ms, not ${millis}`)
+  return finiteMillis(millis)
+}
+
+/**
+ * Returns `given` if it is one of the allowed words. Otherwise throws `StoreError` (`InvalidInput`), since a caller
+ * without types can pass any word.
+ */
+export const oneOf = <W extends string>(subject: string, words: ReadonlyArray<W>, given: W): W => {
+  if (words.includes(given)) return given
+  throw invalidJobInput(`${subject} must be "${words.join('" or "')}", not ${JSON.stringify(given)}`)
+}
+
+/** Throws `StoreError` (`InvalidInput`), such as "A job cannot start at soon, which is no date". */
+export const dateMillis = (refusal: string, given: DateTime.DateTime.Input): number => {
+  const date = Option.getOrUndefined(DateTime.make(given))
+  if (date === undefined) throw invalidJobInput(`${refusal} at ${String(given)}, which is no date`)
+  return date.epochMilliseconds
+}
+
+/** Throws `StoreError` (`InvalidInput`) unless `max` is whole and at least 1, and `per` is a duration. */
+export const rateOf = ({ max, per }: { readonly max: number; readonly per: Duration.Input }) => ({
+  max: wholeNumber("The max of a rateLimit", max, 1),
+  perMillis: finiteMillis(millisOf("The period of a rateLimit", per))
+})
+
+export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
+  const { concurrency = 1, key, rateLimit } = typeof given === "string" ? { key: given } : given
+  if (typeof key !== "string" || !key.isWellFormed())
+    throw invalidJobInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
+  if (key.length > maxGroupCharacters)
+    throw jobLimitExceeded("The key of a group has", "characters", "maxGroupCharacters", maxGroupCharacters, key.length)
+  wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency)
+  return rateLimit === undefined ? { key, concurrency } : { key, concurrency, rateLimit: rateOf(rateLimit) }
+}
+
+/**
+ * Returns the default name of a job: the `_tag` of its value. A tag that is too long is cut, because it is no reason to
+ * refuse a valid value.
+ */
+export const tagOf = (value: unknown): string | undefined =>
+  hasProperty(value, "_tag") && typeof value._tag === "string" && value._tag !== ""
+    ? value._tag.slice(0, maxJobNameCharacters).toWellFormed()
+    : undefined
+
+const checkedName = (name: string): string => {
+  if (typeof name !== "string" || name === "")
+    throw invalidJobInput(`The name of a job must be a string that is not empty, not ${JSON.stringify(name)}`)
+  if (name.length <= maxJobNameCharacters) return name
+  throw jobLimitExceeded(
+    "The name of a job has",
+    "characters",
+    "maxJobNameCharacters",
+    maxJobNameCharacters,
+    name.length
+  )
+}
+
+const checkIdLength = (id: string, keyBytes: number): void => {
+  if (id.length > maxJobIdCharacters)
+    throw jobLimitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
+  const maxBytes = Math.max(keyBytes - reservedKeyBytes, keyBytes >> 1)
+  // A character needs at most three bytes in a key, so a short id needn't be measured. A zero byte is escaped, and
+  // needs two.
+  if (!(id.length * 3 > maxBytes)) return
+  const bytes = new TextEncoder().encode(id.replaceAll("\0", "00")).length
+  if (bytes > maxBytes) throw jobLimitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
+}
+
+/**
+ * When and by which span a job was added to the inbox (`inbox/Relay.ts`). Its delay and its deadlines count from then.
+ */
+export interface Relayed {
+  readonly addedMillis: number
+  readonly trace: string | undefined
+}
+
+export interface NewJobOptions extends AddOptions {
+  readonly relayed?: Relayed | undefined
+  /** `false` if SQL has generated the `id`. */
+  readonly hasOwnId?: boolean | undefined
+}
+
+/**
+ * Makes the id and the record of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
+ * characters of the id are checked later, when the id is encoded. `tag` is the default of the name.
+ */
+export const newJob = (
+  tx: TxView,
+  options: NewJobOptions,
+  tag?: string
+): { readonly id: string; readonly record: JobRecord } => {
+  const {
+    at,
+    delay,
+    group,
+    id,
+    keepResult,
+    maxAttempts,
+    maxWait,
+    priority = 0,
+    relayed,
+    startWithin,
+    timeout,
+    uniqueFor
+  } = options
+  // `Number.isFinite` also refuses a priority of another type, which a caller without types may pass.
+  if (!Number.isFinite(priority))
+    throw invalidJobInput(`The priority of a job must be a finite number, not ${priority}`)
+  if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
+  if (at !== undefined && delay !== undefined) throw invalidJobInput("Give a job either `at` or `delay`, not both")
+  const now = tx.nowMillis()
+  const since = relayed === undefined ? now : Math.min(now, Math.floor(relayed.addedMillis))
+  let start = delay === undefined ? since : since + millisOf("A delay", delay)
+  if (at !== undefined) start = dateMillis("A job cannot start", at)
+  const added = addedJobsOf(tx)
+  // Jobs are sorted by their times. A unique fraction keeps the jobs that are added within one millisecond in their
+  // order.
+  const unique = uniqueMillis(added, now)
+  const uniqueUntil =
+    uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
+  const within = startWithin === undefined ? undefined : positiveMillis("The time of startWithin", startWithin)
+  let ready = start > since ? finiteMillis(start + (unique - added.millis)) : unique
+  // A relayed job keeps its age, and its position among the jobs that were added directly. Its time has a fraction,
+  // too.
+  if (relayed !== undefined && start <= since && since < now) ready = relayed.addedMillis
+  return {
+    id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),
+    record: {
+      state: start > now ? "delayed" : "waiting",
+      name: options.name === undefined ? tag : checkedName(options.name),
+      priority,
+      added: since,
+      ready,
+      delayedAt: start > now && at === undefined ? now : undefined,
+      uniqueUntil,
+      startBy: within === undefined ? undefined : finiteMillis(start + within),
+      startWithin: within,
+      dueBy: maxWait === undefined ? undefined : finiteMillis(since + millisOf("The time of maxWait", maxWait)),
+      maxAttempts:
+        maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
+      keepResult: keepResult === undefined ? undefined : finiteMillis(millisOf("The time of keepResult", keepResult)),
+      trace: relayed === undefined ? traceOf(Fiber.getCurrent()) : relayed.trace,
+      timeout: timeout === undefined ? undefined : positiveMillis("The timeout of a job", timeout),
+      group: group === undefined ? undefined : groupOf(group)
+    }
+  }
+}
+
+/** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
+export const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobRecord) => ({
+  name,
+  priority,
+  group,
+  timeout,
+  maxAttempts,
+  keepResult
+})
+
+/** Returns a string that no other call in any engine returns. */
+export const uniqueSeed = (tx: TxView): string => {
+  const added = addedJobsOf(tx)
+  return `${added.prefix} ${added.count++}`
+}
+
+/**
+ * Returns the start time for a run that begins now. No other call in this engine returns the same time, so the session
+ * and this time identify a take.
+ */
+export const startMillis = (tx: TxView): number => uniqueMillis(addedJobsOf(tx), tx.nowMillis())
+
+/**
+ * Returns `now`, or a slightly later time if that is needed to exceed all earlier results. `now` may be behind these,
+ * because a transaction keeps its time while it reads. If `now` is far behind, the clock was set back, and the series
+ * starts over.
+ */
+const uniqueMillis = (added: AddedJobs, now: number): number => {
+  if (now < added.millis - maxLagMillis) added.millis = added.lastMillis = Number.NEGATIVE_INFINITY
+  added.millis = Math.max(added.millis, now)
+  return (added.lastMillis = Math.max(now, added.lastMillis + 1 / stepsPerMilli))
+}
+
+const addedJobsOf = ({ store }: TxView): AddedJobs => {
+  const engine = store as StoreClient
+  let added = byEngine.get(engine)
+  if (added === undefined) {
+    const never = Number.NEGATIVE_INFINITY
+    added = { prefix: engine.clientId.slice(0, prefixCharacters), count: 0, millis: never, lastMillis: never }
+    byEngine.set(engine, added)
+  }
+  return added
+}

@@ -1,0 +1,66 @@
+/**
+ * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
+ *
+ * A `used` record is what stays of a deleted job. An *outcome* is the cell for a job whose id a newer job has taken.
+ *
+ * | output | is in |
+ * |---|---|
+ * | result | the entry of a completed job, a `used` record, an outcome, and the cell that a parent has for the job |
+ * | error | the cell of a failure |
+ * | checkpoint | the entry of a job |
+ */
+import * as Effect from "effect/Effect"
+import { decodePart } from "../../../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
+import type { Value } from "../../../../core/values/Value.ts"
+import type { ValuePlaces } from "../../../../data/schema/valueCells.ts"
+import type { StoreKey } from "../../../../stm/engine/StoreKey.ts"
+import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
+import * as Operation from "../../../../stm/run/Operation.ts"
+import { JobKeys, keysAfter } from "../JobKeys.ts"
+import { decodeJob, encodeJob } from "../JobValue.ts"
+import { FailureLog } from "./FailureLog.ts"
+import type { Output } from "./outputCodec.ts"
+
+/** The option of `make` that has the Schema, and the field that has the output. */
+export type OutputKind = "result" | "error" | "checkpoint"
+
+/** The JSON of a cell. Only the cell of a child has `queue`. */
+type Holder = { readonly [K in OutputKind]?: Output | undefined } & { readonly queue?: string }
+
+export class OutputCells {
+  readonly spans: ValuePlaces["spans"]
+  private readonly keys: JobKeys
+  private readonly kind: OutputKind
+
+  constructor(name: string, kind: OutputKind, store: StoreKey<any>) {
+    this.keys = new JobKeys(name)
+    this.kind = kind
+    this.spans =
+      kind === "result"
+        ? Operation.make(store, `${name}.results`, (tx) => this.spansOfResults(tx))
+        : Effect.succeed([keysAfter(kind === "error" ? new FailureLog(name).prefix : this.keys.entries)])
+  }
+
+  private spansOfResults(tx: TxView): Effect.Success<ValuePlaces["spans"]> {
+    const { children, lists, outcomes, parentQueues } = this.keys
+    const others = tx
+      .range(keysAfter(parentQueues))
+      .map(({ key }) => new JobKeys(String(decodePart(key, parentQueues.length).part)).children)
+    return [keysAfter(lists.completed), ...[lists.used, outcomes, children, ...others].map(keysAfter)]
+  }
+
+  /** Returns the output in a cell of `spans`. */
+  get({ key, value }: Item): Output | undefined {
+    // The cast is right, because all other cells of `spans` are JSON.
+    const holder = (key.startsWith(this.keys.entries) ? decodeJob(value).record : jsonOf(value)) as Holder
+    return (holder.queue ?? this.keys.name) === this.keys.name ? holder[this.kind] : undefined
+  }
+
+  /** Returns the value of that cell with another output. */
+  with({ key, value }: Item, output: Output): Value {
+    if (!key.startsWith(this.keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.kind]: output })
+    const job = decodeJob(value)
+    return encodeJob({ value: job.value, record: { ...job.record, [this.kind]: output } })
+  }
+}

@@ -1,0 +1,177 @@
+/**
+ * Stores the results, the errors or the checkpoints of a job queue: its *outputs*. Each of the three has a Schema of
+ * its own, and is a *part* of the queue (`ValuePlaces`). So that Schema is registered and migrated by the same code as
+ * the Schema of values.
+ *
+ * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
+ * names its Schema by a fingerprint instead of a schema number. The reason is that a parent job in another queue keeps
+ * a copy of its child's result. An import of the child's queue gives the schemas new numbers, and could not update that
+ * copy.
+ */
+import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import { invalidInput, undecodable } from "../../../../backend/errors.ts"
+import { Collection } from "../../../../data/collections/base/Collection.ts"
+import type { Key } from "../../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../../core/keys/KeyCodec.ts"
+import { format, formatEntry } from "../../../../core/keys/KeyDecode.ts"
+import { murmur3 } from "../../../../core/keys/murmur3.ts"
+import { Value } from "../../../../core/values/Value.ts"
+import { codecBytes, decodeString, encodeString } from "../../../../core/values/ValueCodec.ts"
+import { Codec, type Format } from "../../../../data/schema/Codec.ts"
+import * as JsonCodec from "../../../../data/schema/json/JsonCodec.ts"
+import type { Migration } from "../../../../data/schema/Migration.ts"
+import { Store } from "../../../../stm/store/Store.ts"
+import type { StoreKey } from "../../../../stm/engine/StoreKey.ts"
+import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
+import { type OutputKind, OutputCells } from "./OutputCells.ts"
+import { copy, type Output, StoredJson } from "./outputCodec.ts"
+
+export interface Outputs<A> {
+  /**
+   * The collection that registers the Schema of these outputs. `undefined` if the process does not know that Schema, or
+   * whether the queue has one, and so uses `StoredJson`.
+   */
+  readonly part: Collection<A> | undefined
+  /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
+  readonly encode: (id: string, value: A) => Output
+  /**
+   * Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off.
+   */
+  readonly register: (tx: TxView) => void
+  /**
+   * Throws `StoreError` (`Undecodable`) if this process can't read the output. With `whole`, it also does if the
+   * process would see only a part of a newer version's output.
+   */
+  readonly decode: (tx: TxView, id: string, output: Output, whole?: "whole") => A
+}
+
+const toBytes = (json: unknown, number: number) => encodeString(JSON.stringify(json), number, codecBytes.json)
+
+const fromBytes = (bytes: Uint8Array) => JSON.parse(decodeString(bytes, codecBytes.json)) as Schema.Json
+
+const asJson = (schema: Schema.Constraint): Format => ({ schema: JsonCodec.stored(schema), toBytes, fromBytes })
+
+/** Returns 48 bits of a hash of a stored schema. The result is never 0, which stands for no output. */
+const fingerprintOf = ({ text }: { readonly text: string }): number =>
+  murmur3(text) * 2 ** 16 + (murmur3(`2${text}`) >>> 16) + 1
+
+class TypedOutputs<A> implements Outputs<A> {
+  readonly part: Collection<A>
+  private readonly codec: Codec<A>
+  private readonly cells: OutputCells
+  /** The fingerprint of this process's Schema. */
+  private readonly own: number
+  /** With a job's id, this makes the key by which errors name an output. */
+  private readonly prefix: Key
+  /** Caches the schema number for each fingerprint. A new cache begins whenever the queue is opened anew. */
+  private readonly numbers = new WeakMap<object, Map<number, number>>()
+
+  constructor({ kind, migrations, name, store = Store }: Options<A>, schema: Schema.Constraint) {
+    const cells = (this.cells = new OutputCells(name, kind, store))
+    const part = {
+      name: kind,
+      spans: cells.spans,
+      tagIn: (item: Item) => cells.get(item)?.schema ?? 0,
+      tagOf: fingerprintOf
+    }
+    this.codec = new Codec(schema, true, undefined, asJson)
+    this.part = new Collection(
+      { name, kind: "DJobs", store, value: this.codec, migrations, part },
+      {
+        prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
+        examiner: (tx) => (item) => this.part.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
+      }
+    )
+    this.own = fingerprintOf(this.part.registration)
+    this.prefix = encode([name, kind])
+  }
+
+  encode(id: string, value: A): Output {
+    return { schema: this.own, value: fromBytes(this.codec.encode(value, 0, this.prefix + encodePart(id)).bytes) }
+  }
+
+  register(tx: TxView): void {
+    this.part.values.registerSchema(tx)
+  }
+
+  decode(tx: TxView, id: string, output: Output, whole?: "whole"): A {
+    const key = this.prefix + encodePart(id)
+    if (output.schema === this.own) return this.codec.decode(new Value(toBytes(output.value, 0)), key)
+    const value = this.asValue(tx, output, key)
+    const decoded = this.part.values.decodeUntracked(tx, value, key)
+    if (whole !== undefined) this.part.values.checkComplete(tx, value, key)
+    return decoded
+  }
+
+  /** Converts an output to an ordinary value with a schema number, which the code for values can decode and migrate. */
+  private asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
+    const { registration } = this.part
+    const opened = registration.schemasIn(tx.store)
+    const numbers = this.numbers.get(opened) ?? new Map<number, number>()
+    if (numbers.has(schema)) return new Value(toBytes(value, numbers.get(schema)!))
+    const record = registration.schemaWithTag(tx, schema)
+    if (record === undefined) {
+      const message = `The value of ${formatEntry(key)} has a Schema that this store does not know. It is unchanged. If its parent was imported, import ${JSON.stringify(registration.name)} from the same store, too`
+      throw undecodable(message, { key: format(key) })
+    }
+    // A schema that this transaction has registered may get another number if the transaction fails.
+    if (tx.versionOf(record.key) > 0) this.numbers.set(opened, numbers.set(schema, record.number))
+    return new Value(toBytes(value, record.number))
+  }
+
+  /**
+   * For `migrate`: converts the outputs in these cells to this process's Schema. Returns the function that writes them.
+   */
+  private prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+    const cells = items.map((item) => {
+      const old = this.asValue(tx, this.cells.get(item)!, item.key)
+      const { bytes } = this.part.values.reencode(tx, old, item.key)
+      return this.cells.with(item, { schema: this.own, value: fromBytes(bytes) })
+    })
+    return () => items.forEach(({ key }, i) => tx.set(key, cells[i]!))
+  }
+}
+
+const untyped = ({ kind, name }: Options<any>): Outputs<any> => ({
+  part: undefined,
+  encode: (id) => {
+    throw invalidInput(
+      `This process does not know the Schema for the ${kind} of job ${JSON.stringify(id)} of ${JSON.stringify(name)}. Nothing was written. Run the job in its application`
+    )
+  },
+  register: () => {},
+  decode: (_tx, _id, { value }) => copy(value)
+})
+
+interface Options<A> {
+  readonly name: string
+  readonly store: StoreKey<any> | undefined
+  readonly kind: OutputKind
+  readonly migrations: ReadonlyArray<Migration<any, A>> | undefined
+}
+
+/** Returns `undefined` for a queue without this Schema. Throws `RangeError` if such a queue has migrations for it. */
+export const makeOutputs = <A>(schema: Schema.Constraint | undefined, options: Options<A>): Outputs<A> | undefined => {
+  const { kind, migrations = [], name } = options
+  if (schema !== undefined) return schema.ast === StoredJson.ast ? untyped(options) : new TypedOutputs(options, schema)
+  if (migrations.length > 0)
+    throw new RangeError(`Job queue ${JSON.stringify(name)} has \`${kind}Migrations\`, but no \`${kind}\` Schema`)
+  return undefined
+}
+
+/** Encodes an output that this transaction will store. */
+export const outputOf = <A>(tx: TxView, outputs: Outputs<A>, id: string, value: A): Output => {
+  const output = outputs.encode(id, value)
+  outputs.register(tx)
+  return output
+}
+
+/** Returns `None` if there is no output, or the process has no Schema for it. Throws as `decode` does. */
+export const optionOf = <A>(
+  tx: TxView,
+  outputs: Outputs<A> | undefined,
+  id: string,
+  output: Output | undefined
+): Option.Option<A> =>
+  outputs === undefined || output === undefined ? Option.none() : Option.some(outputs.decode(tx, id, output))

@@ -1,0 +1,98 @@
+/**
+ * Converts the `Cause` of a failed run to what the store keeps of it, and the stored form to the `Failure` that callers
+ * see.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import {
+  describeCause,
+  messageOf,
+  RemoteFailure,
+  shorten
+} from "../../../../data/collections/queue/leases/describeCause.ts"
+import { tryRead } from "../../../../data/schema/CollectionValues.ts"
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import type { Failure } from "../../types/JobTypes.ts"
+import type { StoredFailure } from "./FailureLog.ts"
+import { optionOf, type Outputs } from "./Outputs.ts"
+
+/** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
+const maxMessageCharacters = 500
+
+/** Most characters of the JSON of a typed error. A longer one is kept only as text. */
+const maxErrorCharacters = 8_000
+
+/** What a worker knows of a failure. The other fields come from the job's record. */
+export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
+
+/** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */
+const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>) =>
+  cause.reasons
+    .filter(Cause.isFailReason)
+    .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => errors.encode(id, error)))))
+    .find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters)
+
+/** Describes why a run has failed. `owner` is the name of this process, if it has one. */
+export const reasonOf = (
+  id: string,
+  cause: Cause.Cause<unknown>,
+  errors: Outputs<any> | undefined,
+  owner: string | undefined,
+  finished: number
+): Reason => {
+  const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
+  const worker = remote === undefined ? owner : remote.worker
+  const error = errors && typedError(errors, id, cause)
+  return {
+    isCrash: false,
+    finished,
+    ...(worker === undefined ? {} : { worker: shorten(worker, maxMessageCharacters) }),
+    message: shorten(messageOf(cause), maxMessageCharacters),
+    cause: describeCause(cause),
+    ...(error === undefined ? {} : { error })
+  }
+}
+
+/**
+ * Registers the Schema of a reason's typed error. Call this in the transaction that stores the reason. If `migrate` has
+ * fenced that Schema off, this returns the reason without its typed error, because the run must still be able to end.
+ */
+export const registered = (tx: TxView, reason: Reason, errors: Outputs<any> | undefined): Reason => {
+  const { error, ...untyped } = reason
+  if (error === undefined || errors?.part?.registration.fenceIn(tx.store).refusal !== undefined) return untyped
+  errors?.register(tx)
+  return reason
+}
+
+/**
+ * Converts a stored failure for callers. If the Schema can't read its typed error any more, `unreadable` says so, and
+ * the texts are still returned.
+ */
+export const failureOf = <F>(
+  tx: TxView,
+  id: string,
+  stored: StoredFailure,
+  errors: Outputs<F> | undefined
+): Failure<F> => {
+  const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
+  const typed = Result.match(
+    tryRead(() => optionOf(tx, errors, id, error)),
+    {
+      onSuccess: (error) => ({ error }),
+      onFailure: ({ reason }) => ({ error: Option.none(), unreadable: reason.message })
+    }
+  )
+  return {
+    attempt,
+    isCrash,
+    startedMillis: started,
+    finishedMillis: finished,
+    session,
+    worker,
+    message,
+    cause,
+    ...typed
+  }
+}

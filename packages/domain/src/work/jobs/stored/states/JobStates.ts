@@ -1,0 +1,802 @@
+/**
+ * Moves the jobs of a `DJobs` queue between their states. A change of one job can affect others: the next job of its
+ * group may start, and so may its parents. So every change of state passes through `enter`, `end` or `delete`, which
+ * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
+ *
+ * A *next* job was added while a job with the same id ran, and starts when that job is done. A *serial* is the number
+ * that tells the jobs of one id apart. A `used` record is what stays of a deleted job whose id or result is still kept.
+ *
+ * A job of a group needs one of the group's *slots* to start, and must then pass the group's *gate*: its pause and rate
+ * limit. A job that the gate stops is *held*. A job is *put off* if its handler has called `run.postpone`, and *set
+ * aside* if it is delayed because a process could not read it.
+ */
+import * as Effect from "effect/Effect"
+import { backoffAfterInterruption } from "../../../../data/collections/queue/leases/interruptions.ts"
+import type { Key } from "../../../../core/keys/Key.ts"
+import { encodePart } from "../../../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../../../core/keys/murmur3.ts"
+import type { Value } from "../../../../core/values/Value.ts"
+import { reporterOf } from "../../../../stm/run/counted.ts"
+import { checkRoomToGrow } from "../../../../stm/kernel/refusals.ts"
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import {
+  attemptsOf,
+  isDecided,
+  isDone,
+  isLastAttempt,
+  JobCells,
+  maxRecordBytes,
+  maxTimedJobs,
+  withoutRun
+} from "../JobCells.ts"
+import { isTaken, type StoredJob, usedUntil } from "../JobKeys.ts"
+import type { Follows, JobRecord } from "../JobValue.ts"
+import * as Gates from "../limits/gates.ts"
+import * as Groups from "../limits/groups.ts"
+import { finiteMillis, optionsOf, startMillis } from "../newJob.ts"
+import { crashesInARow } from "../outputs/checkpoints.ts"
+import type { Reason } from "../outputs/failureOf.ts"
+import type { Output } from "../outputs/outputCodec.ts"
+import { missedDeadline, missesDeadline } from "../times/deadlines.ts"
+import { dueJobs } from "../times/dueJobs.ts"
+import { scheduledId, timeAfter, unlessEnded } from "../times/StoredSchedule.ts"
+import { OnDeadQueue } from "./OnDeadQueue.ts"
+import * as Flows from "./flows.ts"
+import * as Outcomes from "./outcomes.ts"
+
+/**
+ * After so many of its processes have died during its runs, without a new checkpoint in between, a job is dead. The job
+ * itself may be what kills them.
+ */
+const maxCrashes = 10
+
+/**
+ * Returns a number above 0 and up to 1 that looks random, but follows from `seed`. An operation may run several times
+ * and must give the same result, so it can't use real randomness.
+ */
+export const fractionOf = (seed: string): number => (murmur3(seed) + 1) / 2 ** 32
+
+/**
+ * Returns how long a job waits after its process has died, in milliseconds. After its first crash, a job starts again
+ * at once.
+ *
+ * If one job kills its process, the jobs beside it crash, too. If all of them started again together, they would keep
+ * crashing together. So from the second crash on the backoff is random: at most 4 seconds, and 4 times as long after
+ * each further crash, up to 18 hours. The innocent jobs then run apart from the culprit, and complete.
+ */
+const backoffAfterCrash = (crashes: number, seed: string): number =>
+  crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
+
+/**
+ * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
+ * milliseconds. All older missed times together give one job.
+ */
+const maxLateMillis = 60_000
+
+/** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
+const unreadableMillis = { min: 1_000, max: 60_000 }
+
+const removed = { state: "removed" }
+
+/** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
+const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
+  const { added, finished, keepResult, priority, ready, result, state, uniqueUntil } = ended
+  if ((uniqueUntil ?? keepResult) === undefined) return undefined
+  if (state !== "completed" && state !== "dead" && state !== "cancelled") return undefined
+  const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result }
+  const lastSerial = Outcomes.lastSerialOf(ended) || undefined
+  return { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
+}
+
+/** An active job whose handler has succeeded. It has a `result` if the queue has a Schema for results. */
+export interface Completion {
+  readonly job: StoredJob
+  readonly result: Output | undefined
+}
+
+/** How a session has ended. `worker` is the name of its process. */
+interface SessionEnding {
+  readonly isPlanned: boolean
+  readonly worker: string | undefined
+}
+
+/** A job that a caller has given, and that is not stored yet. */
+export type Given = StoredJob & { readonly value: Value }
+
+export class JobStates extends JobCells {
+  readonly onDeadQueue: OnDeadQueue
+
+  constructor(name: string, hasOnDead = false) {
+    super(name)
+    this.onDeadQueue = new OnDeadQueue(name, hasOnDead)
+  }
+
+  // Every change -----------------------------------------------------------------------------------------------------
+
+  /**
+   * Adds a job that a caller has given, and deletes the job `before` that had its id. Throws `StoreError`:
+   * `LimitExceeded` if the value leaves no room for the record, and what `Flows.link` throws.
+   */
+  put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void {
+    checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
+    if (children === undefined) return this.add(tx, before, job)
+    const serial = before === undefined ? job.record.serial : this.succeed(tx, before)
+    const mayWait = job.record.state === "delayed" || job.record.group !== undefined
+    const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
+    const record = { ...job.record, serial, children: children.jobs.length }
+    // Normally the first worker tells the store that deaths must be recorded for `onDead`. But a parent can die with
+    // its child before any worker has started, so adding a parent tells the store, too.
+    this.onDeadQueue.announce(tx)
+    if (failure === undefined) return this.enter(tx, undefined, { ...job, record }, isPending)
+    const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
+    this.recordDeath(tx, job, dead)
+    this.replace(tx, undefined, { ...job, record: dead })
+  }
+
+  private recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
+    if (!this.onDeadQueue.areWanted(tx)) return
+    const value = this.getValue(tx, job)
+    // Only an incomplete import leaves a job without a value.
+    if (value !== undefined) this.onDeadQueue.record(tx, job.id, dead, value)
+  }
+
+  /**
+   * Replaces the value and the options of a waiting, delayed or blocked job by those of `given`. The job keeps its
+   * parents and children. It also replaces a next job with its id, which is older than `given`.
+   *
+   * If `moves` is set, the job also takes the time of `given`. Otherwise it keeps its time, and its place in its group
+   * if the group stays the same. Throws `StoreError` (`LimitExceeded`) if the value leaves no room for the record.
+   */
+  update(tx: TxView, job: StoredJob, given: Given, moves: boolean): void {
+    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
+    const { added, children, delayedAt, group, isHeld, position, ready, since, slot, state, told } = job.record
+    const next = this.nextOf(tx, job)
+    if (next !== undefined) Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
+    const { lastSerial, serial } = (next ?? job).record
+    const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
+    const record = { ...given.record, added, children, parents, told, serial, lastSerial }
+    // With a lower concurrency, the job may have no right to its slot. It then joins its group anew.
+    const losesSlot = slot !== undefined && (record.group?.concurrency ?? 0) < group!.concurrency
+    if (!moves && !losesSlot && group?.key === record.group?.key) {
+      this.replace(tx, job, { ...given, record: { ...record, state, ready, delayedAt, slot, position, isHeld, since } })
+      if (record.group === undefined || JSON.stringify(group) === JSON.stringify(record.group)) return
+      // The job has other limits for its group now, which may let jobs start, or hold them back.
+      this.applyGate(tx, record.group.key)
+      return Groups.fill(tx, this, record.group)
+    }
+    const kept =
+      isHeld === true
+        ? { state: "waiting" as const, ready: since! }
+        : { state: state === "delayed" ? state : ("waiting" as const), ready, delayedAt }
+    const time = moves ? record : kept
+    // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
+    // itself.
+    Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
+    this.enter(tx, undefined, { ...given, record: { ...record, ...time } })
+  }
+
+  private add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
+    if (before === undefined) return this.enter(tx, undefined, job)
+    this.enter(tx, undefined, { ...job, record: { ...job.record, serial: this.succeed(tx, before) } })
+  }
+
+  /**
+   * Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. The
+   * outcome of the old job is kept for callers that still wait for it.
+   */
+  private succeed(tx: TxView, before: StoredJob): number | undefined {
+    if (!isDone(before.record)) return void this.delete(tx, before)
+    this.drop(tx, before)
+    Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.record))
+    return Outcomes.lastSerialOf(before.record) + 1
+  }
+
+  /**
+   * Gives a job a new record, usually with another state. Two things can override that state. A job that was cancelled,
+   * removed or put off during its run ends as was decided then. A job that should wait is blocked instead, if a child
+   * is pending or its group is full.
+   */
+  move(tx: TxView, job: StoredJob, record: JobRecord): void {
+    if (isDecided(job.record) && record.state !== job.record.state) this.endAsDecided(tx, job)
+    else if (isDone(record)) JobStates.tellParents(tx, this.end(tx, job, record, true))
+    else this.enter(tx, job, { id: job.id, value: job.value, record })
+  }
+
+  /**
+   * Writes a job that is not done. If the job should wait, but a child is pending or its group is full, blocks it
+   * instead.
+   *
+   * A caller that knows whether a child is pending passes `isPending`, which saves a read. For a new job it must. A
+   * generated id changes each time the operation runs. A read under that id would suspend the operation, which would
+   * then run again with another id, and so on for ever.
+   */
+  private enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
+    let { record } = after
+    if (record.state === "delayed" && before?.record.state === "active" && this.givesWay(tx, before)) return
+    if (record.state === "delayed" && before?.record.state === "active")
+      record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
+    else if (record.state === "waiting" && record.delayedAt !== undefined)
+      record = { ...record, delayedAt: undefined, setAside: undefined }
+    // Check for pending children, then join the group. A job that comes back from a run, or has a slot of its group,
+    // has done both before.
+    if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
+      if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
+        record = { ...record, state: "blocked" }
+      else if (record.group !== undefined) record = Groups.join(tx, this, record)
+    }
+    if (record.follows !== undefined) record = { ...record, state: "blocked" }
+    if (record.slot !== undefined && record.state !== "active") {
+      if (before?.record.state === "active") Gates.recordStart(tx, this, before.record)
+      if (record.state === "waiting") record = Gates.pass(tx, this, record)
+    }
+    this.replace(tx, before, record === after.record ? after : { ...after, record })
+    // While one of its jobs is held, a group gives out no slots. Now it can again.
+    if (before?.record.isHeld === true && record.isHeld !== true) Groups.fill(tx, this, record.group!)
+  }
+
+  /** Called after the gate of a group has changed. Lets the jobs that wait or are held try it again. */
+  applyGate(tx: TxView, group: string): void {
+    const slots = this.groups.slotsOf(tx, group)
+    const keys = slots.flatMap(({ heldSince, id, place }) =>
+      place[0] === "waiting" || heldSince !== undefined ? [this.keyAt(id, place)] : []
+    )
+    tx.prefetch(keys, [])
+    const waitedSince = ({ record }: StoredJob) => record.since ?? record.ready
+    const jobs = keys
+      .flatMap((key) => this.jobWithKey(tx, key) ?? [])
+      .toSorted((a, b) => waitedSince(a) - waitedSince(b))
+    // First all the jobs are held, and then they try the gate one by one. Otherwise the first job would count the
+    // waiting jobs behind it towards the rate limit.
+    const held = jobs.map((job) => {
+      const record: JobRecord = { ...job.record, state: "blocked", isHeld: true, since: waitedSince(job) }
+      this.replace(tx, job, { ...job, record })
+      return { ...job, record }
+    })
+    for (const [i, job] of held.entries()) this.move(tx, job, { ...jobs[i]!.record, state: "waiting" })
+  }
+
+  /**
+   * Ends a job with its final `record`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
+   * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `tellParents`.
+   */
+  private end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
+    const { cancel, hasNext } = job.record
+    if (record.state === "dead") this.recordDeath(tx, job, record)
+    const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : record, isKept)
+    Groups.leave(tx, this, job, (leaving) => {
+      if (!isKept || hasNext === true) return this.discard(tx, leaving)
+      const told = Flows.toldAfter(record, settled)
+      this.replace(tx, leaving, { ...job, record: { ...record, ...Groups.outside, parents, told } })
+    })
+    if (hasNext === true) {
+      const outcome = Outcomes.outcomeOf(record)
+      Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
+      // A parent normally goes on waiting for a dead child, which may be retried. This job is deleted because a next
+      // job has its id, and can't be retried. So its parents wait for the next job instead.
+      this.startNext(tx, job, { parents })
+    } else if (!isKept) this.keepId(tx, { ...job, record })
+    return settled
+  }
+
+  /** Deletes a job, and the next job with its id. Tells their groups and their parents. */
+  delete(tx: TxView, job: StoredJob): void {
+    this.drop(tx, job)
+    Outcomes.forget(tx, this, job)
+  }
+
+  /** Like `delete`, but leaves the outcomes of earlier jobs with the id. */
+  private drop(tx: TxView, job: StoredJob): void {
+    this.dropNext(tx, job, removed)
+    const { settled } = Flows.settle(tx, this, job, removed, false)
+    Groups.leave(tx, this, job, (leaving) => this.discard(tx, leaving))
+    JobStates.tellParents(tx, settled)
+  }
+
+  private discard(tx: TxView, job: StoredJob): void {
+    this.erase(tx, job)
+    if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
+  }
+
+  /** Called when a job was deleted. Leaves a `used` record if the id must stay taken, or the result readable. */
+  private keepId(tx: TxView, job: StoredJob): void {
+    const record = usedRecordOf(job.record)
+    if (record === undefined || usedUntil(record) <= tx.nowMillis()) Outcomes.forget(tx, this, job)
+    else this.replace(tx, undefined, { id: job.id, value: undefined, record })
+  }
+
+  /**
+   * Updates the parents of jobs that have ended. A parent becomes dead if a child that it needs has ended without a
+   * result. A parent that has no pending child left can start. A parent may be in another queue.
+   */
+  private static tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
+    for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
+      const states = new JobStates(queue)
+      const parent = states.getJob(tx, id, false)
+      if (parent === undefined || isDone(parent.record)) continue
+      const { record } = parent
+      const now = tx.nowMillis()
+      if (failure !== undefined) states.move(tx, parent, { ...record, state: "dead", failure, finished: now })
+      else if (record.state === "blocked" && record.position === undefined)
+        states.move(tx, parent, { ...record, state: "waiting", ready: now })
+    }
+  }
+
+  /** Completes active jobs. If several of them have the same parent, that parent is read only once. */
+  complete(tx: TxView, completions: ReadonlyArray<Completion>, isKept: boolean): void {
+    const finished = tx.nowMillis()
+    const settled: Array<Flows.Settled> = []
+    for (const { job, result } of completions) {
+      const ended = { state: "completed", session: undefined, checkpoint: undefined, finished, result } as const
+      const record = { ...job.record, ...ended }
+      if (isDecided(job.record)) this.endAsDecided(tx, job)
+      else settled.push(...this.end(tx, job, record, isKept))
+    }
+    JobStates.tellParents(tx, settled)
+  }
+
+  /** Deletes a job that is done, because it was kept long enough. */
+  removeFinished(tx: TxView, job: StoredJob): void {
+    this.drop(tx, job)
+    this.keepId(tx, job)
+  }
+
+  /**
+   * Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more.
+   */
+  prefetchEnds(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
+    const records = jobs.map(({ record }) => record)
+    const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
+    const followed = jobs.filter(({ record }) => record.hasNext === true)
+    if (linked.length + followed.length === 0) return
+    const { keys, ranges } = Flows.readsOfEnds(linked)
+    const locators = followed.map(({ id }) => this.next + encodePart(id))
+    const groups = linked.flatMap(({ group, position, slot }) => ((slot ?? position) === undefined ? [] : [group!]))
+    const ofGroups = Groups.readsOfEnds(this, groups)
+    tx.prefetch([...keys, ...locators, ...ofGroups.keys], [...ranges, ...ofGroups.ranges])
+    Gates.prefetchRates(tx, this, groups)
+    if (followed.length > 1) this.prefetchNext(tx, followed)
+  }
+
+  /** Fetches what these jobs read of their groups, children and schedules when they start, in one round trip. */
+  prefetchStarts(tx: TxView, jobs: ReadonlyArray<StoredJob>): void {
+    const entering = jobs.filter(({ record }) => record.slot === undefined)
+    const ofGroups = Groups.readsOfStarts(
+      this,
+      jobs.map(({ record }) => record)
+    )
+    const parents = entering.filter(({ record }) => record.children !== undefined)
+    tx.prefetch(
+      [
+        ...jobs.flatMap((job) => this.lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
+        ...this.valueKeys(jobs.filter(({ record }) => record.schedule !== undefined)),
+        ...Flows.readsOfRetries(jobs.map(({ record }) => record)),
+        ...ofGroups.keys
+      ],
+      [...ofGroups.ranges, ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))]
+    )
+    Gates.prefetchRates(
+      tx,
+      this,
+      jobs.flatMap(({ record }) => (record.slot === undefined ? [] : [record.group!]))
+    )
+  }
+
+  // Cancelling and putting off ---------------------------------------------------------------------------------------
+
+  /**
+   * Cancels a job that is not done, and the next job with its id. An active job is only marked, and stays active
+   * until its run ends.
+   */
+  cancel(tx: TxView, job: StoredJob): void {
+    this.stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
+  }
+
+  /** Implements `remove` of the queue. An active job is only marked, and is deleted when its run ends. */
+  remove(tx: TxView, job: StoredJob): void {
+    if (job.record.state !== "active") return this.delete(tx, job)
+    this.stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
+  }
+
+  /**
+   * Like `cancel` or `remove`, but spares another job with the same id. If `job` is a next job, it is only marked, and
+   * ends when the job before it is done. If it were deleted at once, the callers that wait for it would get the outcome
+   * of that earlier job.
+   */
+  stopAlone(tx: TxView, job: StoredJob, cancel: "cancelled" | "removed"): void {
+    const { follows, hasNext, state, uniqueUntil } = job.record
+    if (follows === undefined && hasNext !== true)
+      return cancel === "removed" ? this.remove(tx, job) : this.cancel(tx, job)
+    const record = { ...job.record, cancel, uniqueUntil: cancel === "removed" ? undefined : uniqueUntil }
+    if (state === "active" || follows !== undefined) this.replace(tx, job, { ...job, record })
+    else this.endAsDecided(tx, { ...job, record })
+  }
+
+  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
+    const next = this.dropNext(tx, job, { state: marked.cancel! })
+    const record = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.record) }
+    if (record.state === "active") this.replace(tx, job, { ...job, record })
+    else this.endAsDecided(tx, { ...job, record })
+  }
+
+  /**
+   * Does what was decided for a job: ends it if it was cancelled or removed, or delays it if it was put off. Its last
+   * run does not count as an attempt.
+   */
+  private endAsDecided(tx: TxView, job: StoredJob): void {
+    const { cancel, postponed, ...record } = withoutRun(job.record)
+    const now = tx.nowMillis()
+    if (cancel !== undefined) {
+      const { progress } = job.record
+      const ended: JobRecord = { ...record, progress, state: "cancelled", finished: now }
+      return JobStates.tellParents(tx, this.end(tx, job, ended, cancel === "cancelled"))
+    }
+    const ready = postponed!
+    this.enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })
+  }
+
+  // The next job with an id ------------------------------------------------------------------------------------------
+
+  /**
+   * Adds a next job, which is blocked until the job `first` with the same id is done. If there is a next job already,
+   * `given` replaces its value, and keeps its parents. It also keeps its place in its group, unless one has a delay.
+   */
+  putNext(tx: TxView, first: StoredJob, given: Given, isDebounced = false): void {
+    const before = this.nextOf(tx, first)
+    const was = before?.record.follows
+    const follows: Follows = {
+      isDelayed: given.record.state === "delayed" || undefined,
+      isDebounced: isDebounced || was?.isDebounced
+    }
+    const record = { ...given.record, follows, serial: Outcomes.lastSerialOf(first.record) + 1 }
+    const moves = isDebounced || (follows.isDelayed ?? was?.isDelayed ?? false)
+    if (before !== undefined) return this.update(tx, before, { ...given, record }, moves)
+    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
+    this.replace(tx, first, { ...first, record: { ...first.record, hasNext: true } })
+    this.enter(tx, undefined, { ...given, record })
+  }
+
+  /** Lets the next job of a deleted job start. It inherits the `parents` and `children` that are given. */
+  private startNext(tx: TxView, job: StoredJob, { children, parents }: Pick<JobRecord, "children" | "parents">): void {
+    const next = this.nextOf(tx, job)
+    if (next === undefined) return
+    const { follows, ...rest } = next.record
+    const record = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
+    if (record.cancel !== undefined) {
+      this.replace(tx, next, { ...next, record })
+      return this.endAsDecided(tx, { ...next, record })
+    }
+    // A job with a position is in the wait queue of its group, and stays blocked until it gets a slot.
+    if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
+    const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
+    this.enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
+  }
+
+  /** Deletes the next job with this job's id, and tells its group and its parents. Returns that job. */
+  private dropNext(tx: TxView, job: StoredJob, ending: { readonly state: string }): StoredJob | undefined {
+    const next = this.nextOf(tx, job)
+    if (next === undefined) return undefined
+    const { settled } = Flows.settle(tx, this, next, ending, false)
+    Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
+    JobStates.tellParents(tx, settled)
+    return next
+  }
+
+  /**
+   * Called when a run ends and its job is to be delayed. If a job with the same id was added with `debounce` during the
+   * run, that job now replaces this one. Had it been added a moment later, it would have replaced the delayed job, too.
+   * Returns whether the job was replaced.
+   */
+  private givesWay(tx: TxView, job: StoredJob): boolean {
+    const next = this.nextOf(tx, job)?.record
+    if (next?.follows?.isDebounced !== true || next.cancel !== undefined) return false
+    Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
+    this.startNext(tx, job, job.record)
+    return true
+  }
+
+  // Schedules --------------------------------------------------------------------------------------------------------
+
+  /**
+   * Handles a schedule that is due. Adds its job, or skips this time if its previous job is not done or the new job
+   * would miss its deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns
+   * whether it has changed the previous job, by giving it a last attempt.
+   */
+  private runSchedule(tx: TxView, job: StoredJob): boolean {
+    const { ready } = job.record
+    const before = job.record.schedule!
+    const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
+    const isBusy = ready >= oldest && this.isBusy(tx, job)
+    const failing = isBusy ? this.giveLastAttempt(tx, this.lastOf(job)!) : undefined
+    const isSkipped = ready < oldest || (isBusy && failing === undefined)
+    if (!isSkipped) this.addScheduled(tx, job, ready, failing)
+    const schedule = isSkipped
+      ? { ...before, skipped: (before.skipped ?? 0) + 1 }
+      : { ...before, last: ready, skipped: undefined }
+    const caughtUp = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+    // If this time was too long ago, a later one that was missed may still be within its deadline.
+    const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
+    const next = unlessEnded(schedule, timeAfter(schedule, after))
+    if (next === undefined) this.delete(tx, job)
+    else this.move(tx, job, { ...job.record, ready: next, schedule })
+    return failing !== undefined
+  }
+
+  /**
+   * A job that keeps failing would make its schedule skip times for as long as it is retried. So when the schedule is
+   * due again, such a job gets one last attempt, without its backoff. Returns it as a child, so that the schedule's new
+   * job waits for it. Returns `undefined` if the job has never failed.
+   */
+  private giveLastAttempt(tx: TxView, id: string): Flows.Children | undefined {
+    // Read the job's entry only if it has a first failure. A worker may be rewriting that entry all the time, so the
+    // read is likely to conflict.
+    const last = tx.get(this.failures.keyOf(id, 1)) && this.getJob(tx, id, false)
+    if (last === undefined || (last.record.parents?.length ?? 0) >= Flows.maxParents) return undefined
+    const record = { ...last.record, isLastAttempt: true }
+    if (record.state === "delayed") this.move(tx, last, { ...record, state: "waiting", ready: tx.nowMillis() })
+    else this.replace(tx, last, { ...last, record })
+    return { jobs: [{ queue: this.name, id }], onFailure: "continue" }
+  }
+
+  /** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
+  private lastOf({ id, record: { schedule } }: StoredJob): string | undefined {
+    if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
+    return scheduledId(id, schedule.last)
+  }
+
+  /**
+   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's *locator*, the cell
+   * under its id that says where it is. Reading its entry, too, would conflict with the worker that takes the job.
+   */
+  private isBusy(tx: TxView, schedule: StoredJob): boolean {
+    const last = this.lastOf(schedule)
+    const state = last === undefined ? undefined : this.locatedState(tx, last)
+    return state !== undefined && !isDone({ state })
+  }
+
+  /** Adds the job for a time of a schedule. It starts `after` the last job, if that is given. */
+  private addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
+    const id = scheduledId(schedule.id, ready)
+    const { startWithin } = schedule.record.schedule!
+    const times = { ready, scheduled: ready, startWithin, startBy: startWithin && finiteMillis(ready + startWithin) }
+    const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ...times }
+    const value = this.getValue(tx, schedule)
+    // Only an incomplete import leaves a schedule without a value.
+    if (value === undefined) return
+    const job = { id, record, value }
+    const before = this.getJob(tx, id)
+    // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
+    // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
+    if (before?.record.state === "active") this.putNext(tx, before, job)
+    else if (before === undefined || isDone(before.record)) this.put(tx, before, job, after)
+  }
+
+  // States -----------------------------------------------------------------------------------------------------------
+
+  /** Makes delayed jobs ready whose time has come. Returns how many, and whether more are due. */
+  makeDueJobsReady(
+    tx: TxView,
+    max = maxTimedJobs,
+    skipsSchedules = false
+  ): { readonly count: number; readonly isMore: boolean } {
+    const { isMore, jobs } = dueJobs(tx, this, max, skipsSchedules)
+    if (jobs.length > 1 || jobs[0]?.record.isHeld === true) this.prefetchStarts(tx, jobs)
+    for (const [i, job] of jobs.entries()) {
+      if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
+      // The last job of the schedule may be among the remaining jobs of this batch, with a record that is outdated now.
+      else if (this.runSchedule(tx, job)) return { count: i + 1, isMore: true }
+      // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
+      // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
+      // stops.
+      if (job.record.cancel !== undefined) return { count: i + 1, isMore: true }
+    }
+    return { count: jobs.length, isMore }
+  }
+
+  /**
+   * Implements `retry`: makes a job that is delayed or done wait again, and resets its attempts. A job that was put off
+   * and still runs waits again when its run ends. For a schedule, adds a job now instead. The schedule's next time
+   * stays as it is.
+   */
+  restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
+    const { added, children, hasNext, lastSerial, logged, schedule, serial, slot, trace, uniqueUntil, valueBytes } =
+      job.record
+    if (job.record.state === "active")
+      return this.move(tx, job, { ...job.record, postponed: ready, delayedAt: tx.nowMillis() })
+    if (schedule === undefined) {
+      const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
+      const links = this.recallParents(tx, job)
+      const { checkpoint, scheduled } = job.record
+      const again = { checkpoint, scheduled, state: "waiting", ready, retried: ready } as const
+      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, ...again })
+    }
+    const isBusy = this.isBusy(tx, job)
+    this.addScheduled(tx, job, ready)
+    if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
+  }
+
+  /**
+   * Called when a job is retried. Its parents were already told how it ended, and this makes them wait for it again.
+   * That is too late for a parent that is waiting or active, has a slot of its group, or has completed. Returns the
+   * job's new `parents` and `told`.
+   */
+  private recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
+    const child = { queue: this.name, id }
+    const told = (record.told ?? []).filter((link) => Flows.hasOutcome(tx, link, child))
+    const recalled = told.filter((link) => {
+      const states = new JobStates(link.queue)
+      const parent = states.getJob(tx, link.id, false)
+      if (parent === undefined) return false
+      const { hasNext, position, scheduled, slot, state } = parent.record
+      // This parent was added by a schedule, and had to wait only for the last attempt of its predecessor
+      // (`giveLastAttempt`). If it waited for a retry, too, the schedule would stall.
+      if (scheduled !== undefined) return false
+      if (isTaken(state) || state === "completed" || slot !== undefined || hasNext === true) return false
+      Flows.reopen(tx, link, child)
+      // In the wait queue of its group, the parent would get a slot and start. It joins again after its children.
+      if (position !== undefined) {
+        const blocked = { ...parent, record: { ...parent.record, position: undefined } }
+        Groups.leave(tx, states, parent, (leaving) => states.replace(tx, leaving, blocked))
+      }
+      return true
+    })
+    const others = told.filter((link) => !recalled.includes(link))
+    return { parents: Flows.joinLinks(record.parents, recalled), told: Flows.joinLinks(others) }
+  }
+
+  /**
+   * Sets a job aside that this process can't decode. A process that can decode it may fetch it back before the delay
+   * ends (`worker/SetAsideJobs.ts`). The delay is a quarter of the job's age, within `unreadableMillis`. So a job that
+   * no process can read is tried less and less often.
+   */
+  delayUnreadable(tx: TxView, job: StoredJob): void {
+    const now = tx.nowMillis()
+    const { max, min } = unreadableMillis
+    const wait = Math.min(max, Math.max(min, (now - job.record.added) / 4))
+    const delay = { ready: now + wait, delayedAt: now, setAside: job.record.ready }
+    this.move(tx, job, { ...withoutRun(job.record), ...delay, state: "delayed" })
+  }
+
+  /** Returns those of the jobs with these entries that are still set aside. */
+  stillSetAside(tx: TxView, keys: ReadonlyArray<Key>): ReadonlyArray<StoredJob> {
+    if (keys.length === 0) return []
+    tx.prefetch(keys, [])
+    const jobs = keys
+      .flatMap((key) => this.jobWithKey(tx, key) ?? [])
+      .filter(({ record }) => record.setAside !== undefined)
+    this.prefetchStarts(tx, jobs)
+    return jobs
+  }
+
+  /**
+   * Returns a job that was set aside to its old position in the waiting list. The caller must take it in the same
+   * commit, or a process that can't read it may get it again.
+   */
+  recall(tx: TxView, job: StoredJob): void {
+    this.move(tx, job, { ...job.record, state: "waiting", ready: job.record.setAside! })
+  }
+
+  /** Ends jobs that a worker was about to run, because they have missed their deadlines. */
+  endLate(tx: TxView, late: ReadonlyArray<StoredJob>): void {
+    const keys = late.map(({ id, record }) => this.listKey(id, record))
+    tx.prefetch(keys, [])
+    this.prefetchEnds(tx, late)
+    for (const key of keys) {
+      const job = this.jobWithKey(tx, key)
+      if (job === undefined) continue
+      const failure = missedDeadline(job.record)
+      this.move(tx, job, { ...withoutRun(job.record), state: "dead", failure, finished: tx.nowMillis() })
+    }
+  }
+
+  /**
+   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`,
+   * if this was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
+   *
+   * `triedBy` lists the sessions whose handlers could not read the job's work. If it is given, the job is set aside
+   * during its backoff, so that another process can try it sooner.
+   */
+  endFailed(
+    tx: TxView,
+    job: StoredJob,
+    reason: Reason,
+    backoffMillis: number | undefined,
+    triedBy?: JobRecord["triedBy"]
+  ): boolean {
+    const now = tx.nowMillis()
+    const { failures = 0, firstFailed = reason.finished } = job.record
+    const counted = { failures: failures + 1, firstFailed, triedBy }
+    const ready = finiteMillis(now + (backoffMillis ?? 0))
+    const isDead = backoffMillis === undefined || job.record.isLastAttempt === true || missesDeadline(job.record, ready)
+    if (isDead) this.endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
+    else if (backoffMillis === 0) this.endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
+    else
+      this.endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.record.ready })
+    return isDead
+  }
+
+  /** Ends a run that has failed or crashed, and logs why. */
+  private endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobRecord>): void {
+    const { id, record } = job
+    const logged = (record.logged ?? 0) + 1
+    this.move(tx, job, { ...withoutRun(record), ...fields, failure: reason.message, logged })
+    if (isDecided(record)) return
+    const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
+    const after = record.hasNext === true ? this.getJob(tx, id, false) : undefined
+    if (after === undefined || after.record.serial === record.serial) return this.failures.set(tx, id, logged, failure)
+    // The next job with its id has replaced the job. The failure is logged under the new job, because it would
+    // otherwise leave no trace.
+    this.replace(tx, after, { ...after, record: { ...after.record, logged: 1 } })
+    this.failures.set(tx, id, 1, failure)
+  }
+
+  /**
+   * Undoes the take of a job that no handler has seen, or whose worker stops. The job waits again at its old position.
+   */
+  undoTake(tx: TxView, job: StoredJob): void {
+    this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
+  }
+
+  /**
+   * Ends a run whose handler was interrupted. That does not count as an attempt, so the job never dies of it. But a job
+   * that is interrupted every time, for example by its caller's timeout, must not keep the others from running. So it
+   * keeps its position only the first time. After that it goes behind the other jobs of its priority. After still more
+   * interruptions it is delayed, which lets all other jobs pass.
+   */
+  endInterrupted(tx: TxView, job: StoredJob): void {
+    if (isDecided(job.record)) return this.undoTake(tx, job)
+    const interruptions = (job.record.interruptions ?? 0) + 1
+    const backoff = backoffAfterInterruption(interruptions)
+    const ready = interruptions === 1 ? job.record.ready : startMillis(tx) + backoff
+    this.move(tx, job, { ...withoutRun(job.record), interruptions, ready, state: backoff > 0 ? "delayed" : "waiting" })
+  }
+
+  /**
+   * Ends up to `max` runs of a session that has ended, and returns how many. Each counts as a crash of its job, unless
+   * that end was planned.
+   */
+  endAbandoned(tx: TxView, session: string, max: number, { isPlanned, worker }: SessionEnding): number {
+    const keys = this.activeEntries(tx, encodePart(session))
+      .slice(0, max)
+      .map(({ key }) => key)
+    tx.prefetch([...keys, this.scheduler], [])
+    const jobs = keys.flatMap((key) => this.jobWithKey(tx, key) ?? [])
+    this.prefetchEnds(
+      tx,
+      jobs.filter(({ record }) => record.group !== undefined)
+    )
+    this.idleWorkers.removeSession(tx, session)
+    this.cancelledRuns.removeSession(tx, session)
+    if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
+    if (isPlanned) for (const job of jobs) this.undoTake(tx, job)
+    else this.endCrashed(tx, jobs, session, worker)
+    // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup
+    // would find it again for ever.
+    for (const key of keys) tx.delete(key)
+    return keys.length
+  }
+
+  /**
+   * Ends the runs of a process that has died. Each job is normally retried, after `backoffAfterCrash`.
+   *
+   * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
+   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was its
+   * last attempt, by `maxAttempts` or by its schedule.
+   */
+  private endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
+    const reporter = reporterOf(tx)
+    if (jobs.length > 0) tx.onCommit({ effect: Effect.sync(() => reporter?.tally("crash", this.name).call()) })
+    const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
+    for (const job of jobs) {
+      const crashes = (job.record.crashes ?? 0) + 1
+      const inARow = crashesInARow(job.record) + 1
+      const backoff = backoffAfterCrash(inARow, session + job.id)
+      const message = "the process that ran it ended, or sent no heartbeat for its lease"
+      const now = tx.nowMillis()
+      const reason = { isCrash: true, finished: now, message, cause: message, ...(worker !== undefined && { worker }) }
+      const end = (fields: Partial<JobRecord>) => this.endAttempt(tx, job, reason, { ...fields, crashes })
+      if (isLastAttempt(job.record) || (inARow >= maxCrashes && suspects.length === 1))
+        end({ state: "dead", finished: now })
+      else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
+    }
+  }
+}

@@ -1,0 +1,78 @@
+/**
+ * Keeps the outcome of a job for the callers of `awaitResult`, after a newer job has taken its id.
+ *
+ * If callers keep adding an id, its newest job is never done. So a waiter notes the *serial* of the job that it means:
+ * a number that grows with each job of an id. A job that is replaced leaves no outcome, so the waiter takes the first
+ * outcome from that serial on. Each outcome has a cell, which is deleted when it is `maxOutcomes` serials old, or with
+ * the last trace of its id.
+ *
+ * An id may be added again after its last trace has gone. A late waiter must not take that job for its own. So the jobs
+ * that follow each other under an id form a *line*, and each line begins at a random serial.
+ */
+import type { Range } from "../../../../core/commits/Commit.ts"
+import type { Key } from "../../../../core/keys/Key.ts"
+import { encodePart } from "../../../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../../../core/keys/murmur3.ts"
+import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
+import type { Value } from "../../../../core/values/Value.ts"
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import type { JobKeys, StoredJob } from "../JobKeys.ts"
+import type { JobRecord } from "../JobValue.ts"
+
+/** How a job has ended. `gone`: it was removed, or nothing is kept of it. */
+export interface Outcome extends Pick<JobRecord, "failure" | "result"> {
+  readonly serial: number
+  readonly state: "completed" | "dead" | "cancelled" | "gone"
+}
+
+/** Returns the highest serial for which a job stands. */
+export const lastSerialOf = ({ lastSerial, serial = 0 }: JobRecord): number => lastSerial ?? serial
+
+/** The distance between the first serials of two lines. */
+const lineSerials = 2 ** 20
+
+/** Returns the first of 2^28 possible serials for a line. The line of a generated id begins at 0, and needs none. */
+export const firstSerial = (seed: string): number => ((murmur3(seed) >>> 4) + 1) * lineSerials
+
+export const isSameLine = (one: number, other: number): boolean => Math.abs(one - other) < lineSerials
+
+/** Returns the outcome of a job that is done. */
+export const outcomeOf = (record: JobRecord): Outcome => {
+  const { failure, finished, result, state } = record
+  const serial = lastSerialOf(record)
+  if (state === "dead" || state === "cancelled") return { serial, state, failure }
+  return finished === undefined ? { serial, state: "gone" } : { serial, state: "completed", result }
+}
+
+/** How many outcomes of one id are kept. A waiter is late if so many newer jobs have ended before it looks. */
+export const maxOutcomes = 32
+
+const keyOf = ({ outcomes }: JobKeys, id: string, serial: number): Key => outcomes + encodePart(id) + encodePart(serial)
+
+/** Returns the range with the outcomes of a line from a serial on. */
+export const rangeFrom = (keys: JobKeys, id: string, serial: number): Range => ({
+  start: keyOf(keys, id, serial),
+  end: keyOf(keys, id, serial + lineSerials)
+})
+
+// The cast is right, because only `keep` writes these cells.
+export const decode = (stored: Value): Outcome => jsonOf(stored) as Outcome
+
+/** Returns the outcome of the job with this serial, or of the job that has replaced it, if a newer job has the id. */
+export const get = (tx: TxView, keys: JobKeys, id: string, serial: number): Outcome | "late" | undefined => {
+  const kept = tx.range(rangeFrom(keys, id, serial))
+  if (kept.length === 0) return undefined
+  return decode(kept.at(-1)!.value).serial - maxOutcomes >= serial ? "late" : decode(kept[0]!.value)
+}
+
+export const keep = (tx: TxView, keys: JobKeys, id: string, outcome: Outcome): void => {
+  const oldest = outcome.serial - maxOutcomes + 1
+  if (outcome.serial % lineSerials >= maxOutcomes) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, oldest))
+  tx.set(keyOf(keys, id, outcome.serial), jsonValue(outcome))
+}
+
+/** Called when a job leaves nothing under its id. The first job of a line has no outcomes before it. */
+export const forget = (tx: TxView, keys: JobKeys, { id, record }: StoredJob): void => {
+  const last = lastSerialOf(record)
+  if (last % lineSerials > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, last + 1))
+}

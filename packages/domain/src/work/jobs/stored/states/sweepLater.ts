@@ -1,0 +1,16 @@
+/**
+ * Sets the reminder that asks any process to remove the old finished jobs of a queue. It is apart from `retention.ts`,
+ * which does the removal, because the reminders import that file.
+ */
+import { encodePart } from "../../../../core/keys/KeyCodec.ts"
+import { remind } from "../../../../data/expiry/reminders.ts"
+import type { StoreKey } from "../../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import { sweepIntervalMillis } from "./retention.ts"
+
+/**
+ * The sweeps of a queue stop when it has no finished job left. So each commit that may lead to a finished job calls
+ * this.
+ */
+export const sweepLater = (tx: TxView, store: StoreKey<any>, name: string): void =>
+  remind(tx, store, encodePart(name), tx.nowMillis() + sweepIntervalMillis)

@@ -1,0 +1,109 @@
+/** The public types for finding jobs of a `DJobs` queue, and for changing many at once. */
+import type * as DateTime from "effect/DateTime"
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type * as JobSchemas from "./JobSchemas.ts"
+
+type State = typeof JobSchemas.State.Type
+
+/** The times from `from` on, and before `before`. */
+interface Period {
+  readonly from?: DateTime.DateTime.Input | undefined
+  readonly before?: DateTime.DateTime.Input | undefined
+}
+
+/** Selects the jobs that meet all of these conditions. Only `state` and times are indexed, so the rest is a scan. */
+export interface Filter<in A> {
+  /** Default: every state to which the method applies. */
+  readonly state?: State | ReadonlyArray<State> | undefined
+  /** The job's name, which by default is the `_tag` of its value. */
+  readonly name?: string | undefined
+  /** The key of the job's group. */
+  readonly group?: string | undefined
+  /** A part of the job's last error (`Job.failure`), or `true` for any error, or `false` for none. */
+  readonly error?: string | boolean | undefined
+  /** When the job was added. */
+  readonly added?: Period | undefined
+  /** Since when the job can start, or when it will. */
+  readonly ready?: Period | undefined
+  /** When the job became completed, dead or cancelled. */
+  readonly finished?: Period | undefined
+  /** Tests the job's value. It may run several times for a job. A client of a server can't send it (`InvalidInput`). */
+  readonly where?: ((value: A) => boolean) | undefined
+}
+
+/**
+ * How far `retryAll`, `cancelAll` or `removeAll` has come. If a call was resumed with `from`, the numbers include the
+ * work of the earlier calls.
+ */
+export interface BulkProgress {
+  /** How many jobs it has retried, cancelled or removed. */
+  readonly changed: number
+  /** How many jobs it has looked at. A job may count several times. */
+  readonly examined: number
+  /** Pass it as `from`, with the same filter, to go on after this step. Any process can do that. */
+  readonly cursor: string
+}
+
+export interface BulkOptions<out E = never, out R = never> {
+  /** Runs after each step. If it fails, the call ends with its error. */
+  readonly onProgress?: ((progress: BulkProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /** The `cursor` of an earlier call that was interrupted or has failed. */
+  readonly from?: string | undefined
+}
+
+/** The job with this id, its children, their children and so on, in whichever queues they are. */
+interface Flow {
+  readonly flow: string
+}
+
+/**
+ * The methods of a queue that change many jobs. Each returns how many it has changed.
+ *
+ * Outside of a transaction they commit up to 256 jobs at a time. Each commit tests its jobs again, so a job that no
+ * longer matches stays as it is. They leave out schedules, and jobs that were added or retried after the call began. So
+ * a call ends, however busy the queue is.
+ *
+ * - Errors: `InvalidInput` for a filter without a condition, or with one that is `undefined`. `Undecodable` at the end,
+ *   if this process could not decode the values of some jobs for `where`. These stay as they are, and all others were
+ *   handled.
+ * - Conflicts: changes of the jobs of one step.
+ */
+export interface BulkActions<out A, out R> {
+  /**
+   * Retries the jobs that match, as `retry` does, in the order in which they ended or are due. They keep their
+   * priorities. The filter must name states: `delayed`, `completed`, `dead` or `cancelled`.
+   * `{ state: "delayed", error: true }` runs all failing jobs now.
+   *
+   * `{ flow: id }` retries the dead and cancelled jobs of a flow, so that each parent waits for its children again.
+   *
+   * - Cost: reads the jobs in these states, with 1 commit per 256 that match.
+   */
+  readonly retryAll: <E = never, R2 = never>(
+    filter: State | (Filter<A> & { readonly state: State | ReadonlyArray<State> }) | Flow,
+    options?: BulkOptions<E, R2>
+  ) => Effect.Effect<number, E | StoreError, R | R2>
+  /**
+   * Cancels the jobs that match and are not done, as `cancel` does, the newest first. If two jobs share an id, it
+   * cancels only those that match. A job that moves from one state to another meanwhile may be missed, unless the queue
+   * is paused.
+   *
+   * `{ flow: id }` cancels a job and all below it. A child goes on if a job outside the flow still waits for it.
+   *
+   * - Cost: reads the jobs in these states, with 1 commit per 256 that match. For several states it reads them again,
+   *   until no job matches.
+   */
+  readonly cancelAll: <E = never, R2 = never>(
+    filter: State | Filter<A> | Flow,
+    options?: BulkOptions<E, R2>
+  ) => Effect.Effect<number, E | StoreError, R | R2>
+  /**
+   * Removes the jobs that match, as `remove` does, and frees their ids. It finds them as `cancelAll` does.
+   *
+   * - Cost: as `cancelAll`.
+   */
+  readonly removeAll: <E = never, R2 = never>(
+    filter: State | Filter<A>,
+    options?: BulkOptions<E, R2>
+  ) => Effect.Effect<number, E | StoreError, R | R2>
+}

@@ -1,0 +1,47 @@
+/** What a process remembers of a job while one of its handlers runs it. */
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Cell } from "../../../core/commits/Commit.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import type { LeasedItem } from "../../../data/collections/queue/leases/LeasedHandlers.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import { attemptsOf } from "../stored/JobCells.ts"
+import type { ObservedRun } from "./observeRun.ts"
+
+/** A job that a handler of this process runs. */
+export interface ActiveJob<A> extends LeasedItem {
+  readonly id: string
+  readonly value: A
+  /** When the run began. Together with the session and the id, this identifies the run. */
+  readonly started: number
+  /** How long the run may take, in milliseconds. */
+  readonly timeoutMillis: number | undefined
+  /** The record as it was when the run began. */
+  readonly record: JobRecord
+  /** The key of the job's entry in the active list. */
+  readonly key: Key
+  /**
+   * That entry as the take has returned it. The commit that completes the job can then check the entry without reading
+   * it. `undefined` if it is not known, or this process may have changed it.
+   */
+  entry: Cell | undefined
+  /** Whether the handler has called `run.complete`. The transaction around that call may still have failed. */
+  isCompleted: boolean
+  /** Whether the handler has called `run.postpone`. The transaction around that call may still have failed. */
+  isPostponed: boolean
+  /** Set if the attempt has failed although its handler has succeeded: why the result could not be stored. */
+  refusal?: StoreError | undefined
+}
+
+/** A job whose handler has returned a result. */
+export interface Succeeded<A, B> {
+  readonly job: ActiveJob<A>
+  readonly result: B
+}
+
+export const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
+  id,
+  name: record.name,
+  attempts: attemptsOf(record),
+  waitedMillis: record.started! - (record.since ?? record.ready),
+  trace: record.trace
+})

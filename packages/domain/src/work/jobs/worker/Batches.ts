@@ -1,0 +1,246 @@
+/**
+ * Implements `batchWorker`: runs many jobs in one call of a handler. Clients of a server use this too, so it imports
+ * nothing of the engine.
+ *
+ * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the
+ * ends of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has
+ * ended, because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
+ *
+ * The queue's pause, its limits and the job's deadline were checked when the job was taken. But the job may then wait
+ * for its call. So each job that waits is *rechecked* (`recheckBeforeStart.ts`), twice. The first recheck comes soon
+ * after the take, and may show that the call must begin earlier. The second comes just before the call.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { inMillis } from "../../../backend/input/durations.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import { isPromise, returnedPromise, withoutPromise } from "../../../backend/input/promises.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import { inTimeSlices } from "../../../data/sessions/TimeSlices.ts"
+import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
+import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
+import type { RunObserver } from "./observeRun.ts"
+import { loggingItsEnd } from "./runWorker.ts"
+import { SharedSlots } from "./SharedSlots.ts"
+import { withTimeLimit } from "./timeLimit.ts"
+
+/** Most jobs of one call. The active list has them all, and `counts` reads that list. */
+const maxBatchJobs = 1_000
+
+/**
+ * For this many milliseconds after its take or a recheck, a job may start without another recheck. That is long enough
+ * for all jobs of one take to arrive.
+ */
+const freshMillis = 20
+
+/**
+ * Rechecks a job that has waited `waitedMillis` for its call. Returns how many more milliseconds it may wait, or `null`
+ * if it must not start.
+ */
+type Recheck = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+
+/** A job in a batch. It is *gathered* while it waits for its call. */
+interface Member<A, B, Run> {
+  readonly value: A
+  readonly run: Run
+  readonly recheck: Recheck
+  /** When it was gathered, when it was last rechecked, and when its call must begin, by the monotonic clock. */
+  readonly gatheredMillis: number
+  recheckedMillis?: number
+  dueMillis: number
+  readonly timeoutMillis: number
+  /**
+   * The sessions of the job's fiber. Once they have ended, that fiber stops waiting for the store, and so must the
+   * call.
+   */
+  readonly sessions: ReadonlyArray<HolderSession>
+  readonly end: (exit: Exit.Exit<B, unknown>) => void
+  /** The call that has this job, and how many of its jobs still want their outcome. */
+  call?: { readonly fiber: Fiber.Fiber<unknown, unknown>; wanted: number }
+}
+
+interface Limits {
+  readonly size: number
+  readonly waitMillis: number
+  readonly calls: number
+}
+
+const noOutcome = (why: string) =>
+  Exit.die(new TypeError(`The handler of a batch must return an Exit for each of its jobs, but ${why}`))
+
+/**
+ * Returns the outcome of one job of a call. If the handler has returned too few or too many outcomes, nothing tells
+ * which belongs to which job, so all jobs fail.
+ */
+const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>, index: number, count: number) => {
+  if (Exit.isFailure(exit)) return Exit.failCause(exit.cause)
+  const { value } = exit
+  if (value?.length !== count) return noOutcome(`it returned ${value?.length ?? "none"} for ${count}`)
+  const outcome = value[index]
+  if (!Exit.isExit(outcome)) return noOutcome(`its outcome at index ${index} is none`)
+  return Exit.isSuccess(outcome) && isPromise(outcome.value) ? returnedPromise.handler() : outcome
+}
+
+export class Batches<A, B, Run extends { readonly id: string }> {
+  /**
+   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, occupies one slot. A call occupies
+   * `size` slots, even if it is not full.
+   */
+  readonly slots: SharedSlots
+  readonly limits: Limits
+  private readonly handler: BatchHandler<A, B, Run, unknown, any>
+  private readonly fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
+  /** The jobs that wait for a call, in their order. */
+  private readonly gathered = new Set<Member<A, B, Run>>()
+  private calls = 0
+  /** The fiber that waits until the next call is due, and then runs that call. */
+  private next: Fiber.Fiber<unknown, unknown> | undefined
+  /** Opens when a job is gathered. */
+  private readonly hasGrown = Latch.makeUnsafe()
+  private readonly clock: Clock.Clock
+
+  /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
+  static readonly make = Effect.fnUntraced(
+    function* <A, B, Run extends { readonly id: string }>(
+      observer: RunObserver,
+      handler: BatchHandler<A, B, Run, unknown, any>,
+      { concurrency = 1, size, wait = 0 }: BatchOptions
+    ) {
+      const counts = yield* Effect.try({
+        try: () => ({
+          size: wholeNumber("The size of a batch", size, 1, maxBatchJobs),
+          calls: wholeNumber("The concurrency of a worker", concurrency, 1)
+        }),
+        // The cast is right, because `wholeNumber` throws only `StoreError`.
+        catch: (error) => error as StoreError
+      })
+      const waitMillis = yield* inMillis("The wait of a batch", wait)
+      const observed: typeof handler = (jobs) =>
+        observer.observeBatch(
+          jobs.length,
+          Effect.suspend(() => withoutPromise("handler", handler(jobs)))
+        )
+      return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
+    },
+    (made, observer) => loggingItsEnd(observer.label, made)
+  )
+
+  private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
+    this.slots = new SharedSlots(limits.size * limits.calls)
+    this.handler = handler
+    this.limits = limits
+    this.fork = Effect.runForkWith(context)
+    this.clock = Context.get(context, Clock.Clock)
+  }
+
+  /** Runs a job in the next call, and ends as its outcome says. */
+  run(value: A, run: Run, recheck: Recheck, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
+    return Effect.flatMap(HolderSessions, (sessions) =>
+      Effect.callback<B, unknown>((end) => {
+        const gatheredMillis = monotonicMillis(this.clock)
+        const dueMillis = gatheredMillis + this.limits.waitMillis
+        const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
+        this.gathered.add(member)
+        this.slots.occupy(1)
+        this.hasGrown.openUnsafe()
+        this.plan()
+        return Effect.suspend(() => this.leave(member))
+      })
+    )
+  }
+
+  /**
+   * Called when the fiber of a job is interrupted. A job that is in a call waits for its end. The last one interrupts
+   * it.
+   */
+  private leave(member: Member<A, B, Run>): Effect.Effect<void> {
+    const { call } = member
+    if (call === undefined) {
+      if (this.gathered.delete(member)) this.slots.release(1)
+      this.plan()
+      return Effect.void
+    }
+    return --call.wanted === 0 ? Fiber.interrupt(call.fiber) : Effect.asVoid(Fiber.await(call.fiber))
+  }
+
+  /** Starts or ends the wait for the next call, after the gathered jobs or the number of calls have changed. */
+  private plan(): void {
+    const isWanted = this.gathered.size > 0 && this.calls < this.limits.calls
+    const before = this.next
+    if (isWanted === (before !== undefined)) return
+    this.next = isWanted ? this.fork(this.callWhenDue) : undefined
+    before?.interruptUnsafe()
+  }
+
+  private readonly callWhenDue: Effect.Effect<unknown, unknown, any> = Effect.gen({ self: this }, function* () {
+    const { size } = this.limits
+    for (;;) {
+      // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
+      yield* Effect.yieldNow
+      const [members, now] = [[...this.gathered].slice(0, size), monotonicMillis(this.clock)]
+      const dueMillis = members.length === size ? now : Math.min(...members.map((each) => each.dueMillis))
+      const unrechecked = members.filter(({ recheckedMillis }) => recheckedMillis === undefined)
+      const recheckMillis = (unrechecked[0]?.gatheredMillis ?? Number.POSITIVE_INFINITY) + freshMillis
+      if (dueMillis <= now) {
+        yield* this.recheck(members.filter((each) => now - (each.recheckedMillis ?? each.gatheredMillis) > freshMillis))
+        const admitted = members.filter((each) => this.gathered.has(each))
+        if (admitted.length > 0) return yield* this.call(admitted)
+      } else if (recheckMillis <= now) yield* this.recheck(unrechecked)
+      else {
+        this.hasGrown.closeUnsafe()
+        yield* Effect.timeoutOption(this.hasGrown.await, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
+      }
+    }
+  })
+
+  /** Rechecks these jobs. The run of a job that must not start is interrupted, as by a cancel. */
+  private recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
+    const began = monotonicMillis(this.clock)
+    const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
+      concurrency: "unbounded"
+    })
+    return Effect.map(asked, (answers) => {
+      for (const [i, member] of members.entries()) {
+        const answer = answers[i]!
+        if (Exit.isSuccess(answer) && answer.value !== null) {
+          member.recheckedMillis = monotonicMillis(this.clock)
+          member.dueMillis = Math.min(member.dueMillis, began + answer.value)
+        } else if (this.gathered.delete(member)) {
+          this.slots.release(1)
+          member.end(Exit.isFailure(answer) ? Exit.failCause(answer.cause) : Exit.interrupt())
+        }
+      }
+      this.plan()
+    })
+  }
+
+  private call(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
+    const { size } = this.limits
+    const call = { fiber: this.next!, wanted: members.length }
+    for (const member of members) {
+      this.gathered.delete(member)
+      member.call = call
+    }
+    this.next = undefined
+    this.calls++
+    this.plan()
+    this.slots.occupy(size - members.length)
+    call.fiber.addObserver((exit) => {
+      this.calls--
+      // The cast is right, because this fiber ends with the handler's exit.
+      const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
+      for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
+      this.slots.release(size)
+      this.plan()
+    })
+    const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
+    const handled = this.handler(members.map(({ run, value }) => ({ value, run })))
+    const timed = inTimeSlices(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
+    return Effect.provideService(timed, HolderSessions, members[0]!.sessions)
+  }
+}

@@ -1,0 +1,518 @@
+/**
+ * Takes jobs for one worker, and starts their handlers. It works in *rounds*. Each round is one commit, which completes
+ * the jobs whose handlers have succeeded, and takes the next jobs.
+ *
+ * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a round reads nothing that
+ * other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply which
+ * jobs it has got. If the round fails, the worker must look for these jobs and requeue them. It also has only one round
+ * in flight at a time, so a completion may wait for the round before it.
+ *
+ * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
+ * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
+ * a worker does it only if the take may find too few jobs. That gives four states:
+ *
+ * | state | meaning | its next round |
+ * | --- | --- | --- |
+ * | `unknown` | The worker has just started, or can't tell whether jobs are left. | takes, and joins the idle workers |
+ * | `busy` | The last take got all the jobs that it asked for. | takes without joining |
+ * | `idle` | The worker waits for a wake-up, or until the limits let a job start. | only completes jobs |
+ * | `woken` | That wait has ended. | takes, and joins if it asks for several jobs |
+ *
+ * A take that gets all its jobs leads to `busy`. A take that gets fewer leads to `idle` if it has joined, and else to
+ * `unknown`. If the queue's limits allow no job, the round leads to `idle`. A failed take or an ended session leads to
+ * `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next round.
+ * It wakes another worker, because it may have received a wake-up that it can't act on.
+ *
+ * Every round that takes jobs has the cell with the queue's pause and limits (its *controls*) in its read set. So no
+ * job starts once a pause is committed. The round does not fetch that cell. It *assumes* the cell that it saw last, and
+ * the commit checks that. While the queue has a limit, a round must read what that limit counts, and the rounds of
+ * different workers can conflict.
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { memoize } from "effect/Function"
+import * as Latch from "effect/Latch"
+import { isStoreFailure, isTooLarge } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Collection } from "../../../data/collections/base/Collection.ts"
+import type { LeasedHandlers, Unreadable } from "../../../data/collections/queue/leases/LeasedHandlers.ts"
+import { interruptedByItself } from "../../../data/collections/queue/leases/leasedRuns.ts"
+import type { Cell, Entry } from "../../../core/commits/Commit.ts"
+import { maxTakenBytes } from "../../../core/commits/Limits.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { releaseInBackground } from "../../../stm/run/eventually.ts"
+import * as Sessions from "../../../data/sessions/Sessions.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import { addHolderSession } from "../../../stm/client/cutOff.ts"
+import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { assume } from "../../../stm/reads/guesses.ts"
+import { despiteOutages } from "../../../stm/run/patiently.ts"
+import { versionedOf } from "../../../stm/run/withVersion.ts"
+import { OnWait } from "../../../stm/waiting/OnWait.ts"
+import { maxTakenJobs, maxTimedJobs } from "../stored/JobCells.ts"
+import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
+import { startMillis } from "../stored/newJob.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+import { missesDeadline } from "../stored/times/deadlines.ts"
+import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
+import { addCleanup } from "./addCleanup.ts"
+import type { Running } from "./runWorker.ts"
+import type { SharedSlots } from "./SharedSlots.ts"
+
+/** What a dispatcher needs of its queue. */
+export interface Dispatched<A, B> {
+  readonly base: Collection<A>
+  readonly cells: JobStates
+  readonly limits: JobLimits
+  readonly handlers: LeasedHandlers<ActiveJob<A>>
+  /** Set if the worker shares its concurrency with other workers. It needs one *slot* for each job that it takes. */
+  readonly slots: SharedSlots | undefined
+  readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
+  /** Decodes the jobs of entries that the store has moved to the active list. */
+  readonly open: (
+    tx: TxView,
+    entries: ReadonlyArray<Item | Entry>,
+    session: Sessions.Session
+  ) => ReadonlyArray<ActiveJob<A> | Unreadable>
+  /** Completes jobs. Returns the jobs that could not be completed, because they no longer belong to their run. */
+  readonly complete: (tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>) => ReadonlyArray<Succeeded<A, B>>
+  /** Ends a run in a transaction of its own, outside the rounds. An interruption means that the worker stops. */
+  readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
+}
+
+/** The plan for one round. */
+interface Round<A, B> {
+  readonly session: Sessions.Session
+  readonly succeeded: ReadonlyArray<Succeeded<A, B>>
+  /** How many jobs to take. `joinsIdle` says whether the round also joins the idle workers. */
+  readonly count: number
+  readonly joinsIdle: boolean
+  /**
+   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The round puts
+   * them back into the waiting list, from which the take of the same commit gets them.
+   */
+  readonly recalls: ReadonlyArray<Key>
+  /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
+  readonly running: number
+  /** The worker's old cell among the idle workers, if this round removes it. */
+  readonly leaves: Key | undefined
+  /**
+   * The start time of the jobs that this round takes. It is in the keys of their entries. The round's first attempt
+   * sets it, and later attempts keep it. So the jobs can be found even if the commit's reply is lost.
+   */
+  started: number | undefined
+  /**
+   * Whether the handlers of the taken jobs have started. From then on, a failure of the round must not requeue these
+   * jobs.
+   */
+  isHandedOver: boolean
+}
+
+/** What a round has committed, apart from the jobs that it took. */
+interface RoundResult<A, B> {
+  /** The succeeded jobs that the round could not complete, because they no longer belong to their run. */
+  readonly lost: ReadonlyArray<Succeeded<A, B>>
+  /**
+   * The cell that shows that the session exists. `undefined` if the session has ended, or if the round takes no jobs
+   * and has not read it.
+   */
+  readonly exists: Cell | undefined
+  /** How many jobs the limits allowed the round to take. */
+  readonly allowed: number
+}
+
+const failedWaitBackoff = "1 second"
+
+type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
+
+/** The header of this file explains the states. */
+type DispatcherState = "unknown" | "busy" | "idle" | "woken"
+
+/**
+ * Whether the store may have ended a take early, at `maxTakenBytes`, although more jobs wait. That can happen if jobs
+ * have many parents, which makes their entries large.
+ */
+const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
+  entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
+
+export class Dispatcher<A, B> {
+  private readonly queue: Dispatched<A, B>
+  private readonly concurrency: number
+  private readonly running: Running
+  /** The fibers of the runs that are being ended in transactions of their own. */
+  private readonly ending = new Set<Fiber.Fiber<unknown, unknown>>()
+  private readonly changed = Latch.makeUnsafe()
+  private succeeded: Array<Succeeded<A, B>> = []
+  private recalls: ReadonlyArray<Key> = []
+  private state: DispatcherState = "unknown"
+  /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
+  private idleKey: Key | undefined
+  /** The session of the last take, and that session's cell. The next round assumes this cell instead of reading it. */
+  private known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  /**
+   * The cell of the queue's controls as the last round saw it, which the next round assumes. `undefined` if there was
+   * no such cell, and `"limited"` if the queue was paused or had a limit.
+   */
+  private controls: Cell | undefined | "limited"
+  /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
+  private beganMillis: number | undefined
+  private isStopping = false
+  private willNotify = false
+  /** The fiber that waits for a wake-up. */
+  private waiter: Fiber.Fiber<unknown, unknown> | undefined
+  /**
+   * Starts a fiber with the services of the worker. It is no child of a round. So a handler goes on during the grace,
+   * after the rounds have been interrupted.
+   */
+  private readonly fork: Fork
+  /**
+   * Like `fork`, for the handlers that run under a session. If that session ends, they stop without waiting for their
+   * commits.
+   */
+  private readonly forkUnder: (session: Sessions.Session) => Fork
+
+  constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
+    this.fork = Effect.runForkWith(context)
+    this.forkUnder = memoize((session: Sessions.Session): Fork =>
+      Effect.runForkWith(addHolderSession(context, session))
+    )
+    this.queue = queue
+    this.concurrency = concurrency
+    this.running = running
+  }
+
+  /** Runs one round, or waits until there is something to do. The worker repeats this. */
+  readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
+    const { slots } = this.queue
+    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, this.concurrency - this.running.size)
+    const free = slots?.reserve(this.notify, wanted) ?? wanted
+    // The worker was woken for a job, but this process has no free slot. Another process may have capacity. So the
+    // worker goes to `busy`, because a round in that state wakes another worker.
+    if (wanted > 0 && free === 0 && this.state === "woken") this.state = "busy"
+    const mustLeave = this.state === "busy" && this.idleKey !== undefined
+    if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
+      if (wanted > 0) slots?.wait(this.notify)
+      else slots?.leave(this.notify)
+      this.changed.closeUnsafe()
+      return this.changed.await
+    }
+    slots?.leave(this.notify)
+    const round = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
+      this.runRound({
+        session,
+        succeeded: this.succeeded.splice(0, maxTakenJobs),
+        count: free,
+        joinsIdle: free > 0 && (this.state === "unknown" || (this.state === "woken" && free > 1)),
+        recalls: this.recalls.slice(0, free),
+        running: this.running.size,
+        leaves: this.state === "idle" ? undefined : this.idleKey,
+        started: undefined,
+        isHandedOver: false
+      })
+    )
+    return slots?.during(free, round) ?? round
+  })
+
+  private runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
+    const { base } = this.queue
+    // The succeeded jobs whose completion is not known to be committed.
+    let open = round.succeeded
+    const committed = versionedOf(
+      base.store,
+      "worker.take",
+      base.operation("worker.take", (tx) => this.write(tx, round))
+    )
+    const started = Effect.flatMap(committed, ({ taken, value: { allowed, exists, lost } }) => {
+      open = []
+      for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
+      if (round.leaves !== undefined) this.idleKey = undefined
+      if (round.count === 0) return Effect.void
+      if (round.recalls.length > 0) {
+        const done = round.recalls.slice(0, allowed)
+        this.recalls = this.recalls.filter((key) => !done.includes(key))
+      }
+      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(round.session))
+      if (exists !== undefined) return this.startTaken(round, allowed, exists, taken?.[0])
+      // The session has ended, so the round took nothing. The next round gets a new session.
+      this.state = "unknown"
+      return Sessions.renew(base.store, round.session)
+    })
+    const undone = Effect.onExit(started, (exit) => (Exit.isSuccess(exit) ? Effect.void : this.undo(round, open, exit)))
+    // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
+    // not stop the worker. `undo` has ended each of these runs in a transaction of its own, where only the bad run
+    // fails.
+    return Effect.catch(undone, (error) =>
+      open.length > 0 && !isStoreFailure(error) ? Effect.void : Effect.fail(error)
+    )
+  }
+
+  /** The transaction of a round: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
+  private write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
+    const { cells, complete, limits } = this.queue
+    const { count, session, succeeded } = round
+    const started = (round.started ??= startMillis(tx))
+    const isKnown = this.known?.session === session
+    if (isKnown && count > 0) assume(tx, session.existsKey, this.known!.exists)
+    if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
+    for (const { job } of succeeded) if (job.entry !== undefined) assume(tx, job.key, job.entry)
+    const ofJobs = succeeded.map(({ job }) => job.key)
+    tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
+    cells.prefetchEnds(
+      tx,
+      succeeded.map(({ job }) => job)
+    )
+    const value = count > 0 ? tx.get(session.existsKey) : undefined
+    const exists = value && { value, version: tx.versionOf(session.existsKey) }
+    const allowed = exists === undefined ? 0 : this.admit(tx, round)
+    if (allowed > 0) {
+      const recalled = cells.stillSetAside(tx, round.recalls.slice(0, allowed))
+      if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started)
+      if (!isKnown) addCleanup(tx, session, cells)
+      // This must be the commit's first take, because `runRound` finds the jobs in `taken[0]`. Waking a worker is a
+      // take, too.
+      cells.take(tx, allowed, session.id, started)
+      for (const job of recalled) cells.recall(tx, job)
+      if (round.joinsIdle) cells.idleWorkers.join(tx, this.idleKeyOf(round))
+    }
+    if (round.leaves !== undefined) {
+      cells.idleWorkers.leave(tx, round.leaves)
+      // This worker may have been woken for a job that it won't take, so it passes the wake-up on.
+      if (exists === undefined || this.state === "busy") cells.idleWorkers.wakeOne(tx)
+    }
+    return {
+      allowed,
+      exists,
+      lost: complete(tx, succeeded).filter(({ job }) => !job.isCompleted)
+    }
+  }
+
+  /** Returns how many jobs a round may take. */
+  private admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+    const { limits } = this.queue
+    if (!limits.isLimited(tx)) {
+      const value = tx.get(limits.controls)
+      this.controls = value && { value, version: tx.versionOf(limits.controls) }
+      return count
+    }
+    this.controls = "limited"
+    // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
+    // same commit. The store would take these, too, and their starts would not be recorded.
+    return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
+  }
+
+  /** If the queue has a rate limit, records the starts of the jobs that a round will take. */
+  private recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
+    const { cells, limits } = this.queue
+    // Jobs that have missed their deadline don't start, so they don't count. Otherwise they would use up the rate
+    // limit, and the jobs behind them would miss their deadlines, too.
+    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started)
+    limits.recordStarts(tx, () => {
+      const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { limit: allowed })]
+      return Math.min(allowed, jobs.filter(isInTime).length)
+    })
+  }
+
+  /**
+   * Returns the key of the cell by which a round joins the idle workers. The round's first attempt must have set
+   * `started`.
+   */
+  private idleKeyOf({ running, session, started }: Round<A, B>): Key {
+    return this.queue.cells.idleWorkers.keyOf(running, (this.beganMillis ??= started!), started!, session.id)
+  }
+
+  /**
+   * Starts the handlers of the jobs that a round has taken, and sets the next state. `taken` is `undefined` if the
+   * reply did not list the jobs, as after a lost reply. They are then looked up in the active list.
+   */
+  private startTaken(
+    round: Round<A, B>,
+    count: number,
+    exists: Cell,
+    taken: ReadonlyArray<Entry> | undefined
+  ): Effect.Effect<void, StoreError, any> {
+    const { base, cells, handlers, open } = this.queue
+    const { joinsIdle, session, started } = round
+    this.known = { session, exists }
+    if (joinsIdle) this.idleKey = this.idleKeyOf(round)
+    let entries: ReadonlyArray<Item | Entry> = []
+    const together = base.operation("worker.open", (tx) => {
+      entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
+      return open(tx, entries, session)
+    })
+    // `open` writes back each job that this process can't decode, as delayed. Many such jobs may be too large for one
+    // commit. In that case each job gets a transaction of its own.
+    const oneByOne = () =>
+      Effect.map(
+        Effect.forEach(entries, (entry) => base.operation("worker.open", (tx) => open(tx, [entry], session))),
+        (jobs) => jobs.flat()
+      )
+    const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
+    return Effect.flatMap(opened, (jobs) => {
+      round.isHandedOver = true
+      this.state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
+      let unreadable: Unreadable | undefined
+      for (const job of jobs) {
+        if ("unreadable" in job) unreadable = job
+        else this.start(job)
+      }
+      if (this.state === "idle") this.awaitWakeUp(session, this.idleKey!)
+      this.recall(this.recalls)
+      return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
+    })
+  }
+
+  private start(job: ActiveJob<A>): void {
+    const fiber = this.forkUnder(job.session)(Effect.suspend(() => this.queue.handler(job))) as Fiber.Fiber<B, unknown>
+    this.running.add(fiber)
+    const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
+    fiber.addObserver((exit) => {
+      unsubscribe()
+      this.running.delete(fiber)
+      // A success is normally completed by the next round. But while the queue has a limit, rounds can conflict, and
+      // would delay the completion. So it gets its own transaction then, as does every failure.
+      if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
+        this.succeeded.push({ job, result: exit.value })
+      else {
+        // A handler may be interrupted although its worker is not stopping and its session is alive. That must not look
+        // like a stop of the worker, so it is reported as `interruptedByItself`.
+        const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+        const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
+        this.endAlone(job, isByItself ? interruptedByItself : exit)
+      }
+      // The next round is triggered in a microtask, so that all handlers that end together share it.
+      if (!this.willNotify) queueMicrotask(this.notify)
+      this.willNotify = true
+    })
+    // The worker may have stopped while this handler's fiber started. The fiber was not in `running` yet, and has
+    // missed the interruption.
+    if (this.running.isGraceOver) fiber.interruptUnsafe()
+  }
+
+  private readonly notify = (): void => {
+    this.willNotify = false
+    this.changed.openUnsafe()
+  }
+
+  /** Ends a run in a transaction of its own, in the background. */
+  private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
+    const fiber = this.fork(this.queue.handlers.end(job, exit, this.queue.end))
+    this.ending.add(fiber)
+    fiber.addObserver(() => this.ending.delete(fiber))
+  }
+
+  /** Waits in the background until the worker's cell among the idle workers is deleted, which is its wake-up. */
+  private awaitWakeUp(session: Sessions.Session, key: Key): void {
+    let hasWaited = false
+    const woken = this.queue.base.operation("worker.idle", (tx) => {
+      // The only change of this cell is its deletion, so a second read after the wait would only delay the job.
+      if (!hasWaited && tx.get(key) !== undefined) throw retry
+    })
+    // The operation may run several times before it really waits, so it can't set the flag itself. The engine calls
+    // `onWait` when the wait begins.
+    const onWait = () => void (hasWaited = true)
+    this.idleUntil(session, Effect.provideService(woken, OnWait, onWait))
+  }
+
+  /**
+   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next round is then sent in
+   * the same batch as that commit, which saves two round trips. If the round comes too early, it finds nothing, and the
+   * worker is idle again.
+   */
+  readonly expectJobs = (): void => {
+    if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
+  }
+
+  /** Has the next rounds take these jobs, which were set aside. */
+  readonly recall = (keys: ReadonlyArray<Key>): void => {
+    this.recalls = keys
+    if (keys.length > 0 && this.state === "idle") this.waiter?.interruptUnsafe()
+  }
+
+  private awaitLimits(session: Sessions.Session): void {
+    const { base, limits } = this.queue
+    const allowed = base.operation("worker.limited", (tx) => {
+      if (limits.countStartable(tx, 1) === 0) throw retry
+    })
+    this.state = "idle"
+    this.idleUntil(session, allowed)
+  }
+
+  private idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
+    // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next
+    // round reports it.
+    const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
+    const fiber = (this.waiter = this.fork(ended))
+    const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
+    fiber.addObserver(() => {
+      unsubscribe()
+      this.state = "woken"
+      this.notify()
+    })
+  }
+
+  /**
+   * Cleans up after a round that has failed or was interrupted. Its commit may or may not have taken effect. So this
+   * requeues the jobs that the round may have taken, and completes the jobs in `open` one by one.
+   */
+  private undo(
+    round: Round<A, B>,
+    open: ReadonlyArray<Succeeded<A, B>>,
+    exit: Exit.Exit<unknown, unknown>
+  ): Effect.Effect<void, never, any> {
+    const { base, cells } = this.queue
+    const { count, isHandedOver, session, started } = round
+    for (const { job, result } of open) {
+      // The round may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
+      job.isCompleted = true
+      this.endAlone(job, Exit.succeed(result))
+    }
+    if (count === 0 || started === undefined || isHandedOver) return Effect.void
+    // The worker may have a cell among the idle workers from this round or from an earlier round. Both are removed
+    // below.
+    const keys = [this.idleKeyOf(round), this.idleKey ?? []].flat()
+    this.idleKey = undefined
+    this.state = "unknown"
+    const requeueSome = (max: number) =>
+      base.operation("worker.cancel", (tx) => {
+        const entries = cells.activeEntries(tx, runSuffix(session.id, started))
+        for (const { key } of entries.slice(0, max)) {
+          const job = cells.jobWithKey(tx, key)
+          if (job !== undefined) cells.undoTake(tx, job)
+        }
+        for (const key of keys) cells.idleWorkers.leave(tx, key)
+        cells.idleWorkers.wakeOne(tx)
+        return entries.length > max
+      })
+    const requeue: Effect.Effect<void, StoreError, any> = Effect.flatMap(
+      inSmallSteps(maxTimedJobs, requeueSome),
+      (isMore) => (isMore ? requeue : Effect.void)
+    )
+    return releaseInBackground(base.store, requeue, exit)
+  }
+
+  /**
+   * Stops the dispatcher after its last round. Leaves the idle workers, and waits until all handlers have ended and
+   * their ends are recorded.
+   */
+  readonly stop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+    const { base, cells } = this.queue
+    this.isStopping = true
+    this.waiter?.interruptUnsafe()
+    for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
+    const key = this.idleKey
+    // A worker that waits for a limit may have been woken for a job that it could not take. So it wakes another worker,
+    // too.
+    if (key !== undefined || this.controls === "limited") {
+      const leave = base.operation("worker.stop", (tx) => {
+        if (key !== undefined) cells.idleWorkers.leave(tx, key)
+        cells.idleWorkers.wakeOne(tx)
+      })
+      yield* releaseInBackground(base.store, leave)
+    }
+    while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running, ...this.ending])
+  })
+}

@@ -1,0 +1,173 @@
+/**
+ * Takes waiting jobs, and decodes them for their handlers.
+ *
+ * There are two ways to take a job. `take` reads the waiting list and makes the jobs active, for `process` and for the
+ * clients of a server. A worker instead lets the store move the jobs in its round (`Dispatcher.ts`), and then calls
+ * `open` to decode them. In both ways, a job that this process can't decode is left to other processes
+ * (`SetAsideJobs.ts`).
+ */
+import * as Result from "effect/Result"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Prepared, Unreadable } from "../../../data/collections/queue/leases/LeasedHandlers.ts"
+import type { Cell, Entry } from "../../../core/commits/Commit.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import * as Sessions from "../../../data/sessions/Sessions.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { waitInQueue } from "../../../stm/run/waits.ts"
+import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
+import { startMillis } from "../stored/newJob.ts"
+import { unreadableCheckpoint } from "../stored/outputs/checkpoints.ts"
+import type { Outputs } from "../stored/outputs/Outputs.ts"
+import { firstToDie } from "../stored/states/OnDeadQueue.ts"
+import { sweepLater } from "../stored/states/sweepLater.ts"
+import { missesDeadline } from "../stored/times/deadlines.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+import { addCleanup } from "./addCleanup.ts"
+import { maxSearchedJobs, SetAsideJobs } from "./SetAsideJobs.ts"
+
+const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
+
+export interface TakeSettings {
+  readonly timeoutMillis: number | undefined
+  readonly checkpoint: Outputs<any> | undefined
+}
+
+export class JobTaker<A> {
+  readonly setAside: SetAsideJobs
+  private readonly queue: JobQueue<A>
+  private readonly limits: JobLimits
+  private readonly settings: TakeSettings
+
+  constructor(queue: JobQueue<A>, limits: JobLimits, settings: TakeSettings) {
+    this.queue = queue
+    this.limits = limits
+    this.settings = settings
+    this.setAside = new SetAsideJobs(queue, (tx, job) => Result.isSuccess(this.valueToRun(tx, job)))
+  }
+
+  /** Makes up to `count` jobs active, or lets the transaction wait for one. */
+  take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
+    const { cells } = this.queue
+    const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), session.id)
+    const { moved, jobs } = this.queue.catchUp.before(tx, () => {
+      const made = cells.makeDueJobsReady(tx)
+      const limit = this.limits.countStartable(tx, count)
+      const recalled = cells.stillSetAside(tx, keys.slice(0, limit))
+      for (const job of recalled) cells.recall(tx, job)
+      return { moved: made.count + recalled.length, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
+    })
+    if (jobs.length === 0) {
+      // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
+      // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
+      if (moved > 0 || isMore) return [{ isPrepared: true }]
+      const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
+      if (next !== undefined) tx.wakeAt(next)
+      waitInQueue(tx, cells)
+    }
+    if (jobs.length > 0) sweepLater(tx, this.queue.base.store, cells.name)
+    const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
+    if (late.length > 0) {
+      cells.endLate(tx, firstToDie(tx, late))
+      return [{ isPrepared: true }]
+    }
+    const activeList = cells.lists.active
+    // The first take of a session leaves a cleanup action, which requeues the session's jobs if this process dies.
+    if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
+      addCleanup(tx, session, cells)
+    }
+    tx.prefetch(cells.valueKeys(jobs), [])
+    // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
+    // are decoded before any job is made active.
+    const values = this.queue.base.values.convertAll(jobs, (job) => this.valueToRun(tx, job))
+    this.limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
+    return jobs.map((job, i) => {
+      const read = values[i]!
+      if (read._tag === "Failure") return this.leaveUnreadable(tx, job, read.failure)
+      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
+      cells.move(tx, job, record)
+      return this.activeJob(tx, { ...job, record }, read.success, session, undefined)
+    })
+  }
+
+  /**
+   * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
+   * were removed since, or have missed their deadline. A job that this process can't decode is set aside for another
+   * process.
+   */
+  open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
+    const { cells } = this.queue
+    const taken = entries.map((entry) => {
+      const [key, cell] = [entry.key, "cell" in entry ? entry.cell : undefined]
+      const job = cells.jobAt("cell" in entry ? { key, value: entry.cell.value } : entry)
+      return { key, cell, job, isKnown: cell !== undefined && job.value !== undefined }
+    })
+    // A small value came with its entry. A large one is read now, and its job may be gone by then. So the entry is read
+    // with it.
+    const unknown = taken.filter(({ isKnown }) => !isKnown)
+    if (unknown.length > 0)
+      tx.prefetch([...unknown.map(({ key }) => key), ...cells.valueKeys(unknown.map(({ job }) => job))], [])
+    const found = taken.flatMap((each) => {
+      const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
+      return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
+    })
+    const values = this.queue.base.values.convertAll(found, ({ job }) => this.valueToRun(tx, job))
+    // The rate limit has not counted a job that was late when it was taken. So such a job must not start, even if the
+    // clock has been set back since. That is why the time of the take counts, too.
+    const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
+    const late = found.map(({ job }) => job).filter(isLate)
+    if (late.length > 0) cells.endLate(tx, late)
+    const opened = found.map(({ cell, job, key }, i) => {
+      if (late.includes(job)) return undefined
+      const read = values[i]!
+      if (read._tag === "Success") return this.activeJob(tx, job, read.success, session, cell, key)
+      const stored = cells.jobWithKey(tx, key)
+      return stored && this.leaveUnreadable(tx, stored, read.failure)
+    })
+    return opened.filter((each) => each !== undefined)
+  }
+
+  /** Returns the job whose entry in the active list has this key, or `undefined` if that run has ended. */
+  heldAt(tx: TxView, key: Key, session: Sessions.Session): ActiveJob<A> | undefined {
+    const stored = this.queue.cells.jobWithKey(tx, key)
+    if (stored === undefined) return undefined
+    return this.activeJob(tx, stored, Result.getOrThrow(decodeValue(this.queue, tx, stored)), session, undefined)
+  }
+
+  /** Decodes the value of a job. Also fails if this process can't read the job's checkpoint. */
+  private valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
+    const error = unreadableCheckpoint(tx, this.settings.checkpoint, job)
+    return error === undefined ? decodeValue(this.queue, tx, job) : Result.fail(error)
+  }
+
+  private leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
+    this.queue.cells.delayUnreadable(tx, job)
+    return { unreadable: labelOf(job.id), why: error.message }
+  }
+
+  private activeJob(
+    tx: TxView,
+    { id, record }: StoredJob,
+    value: A,
+    session: Sessions.Session,
+    entry: Cell | undefined,
+    key = this.queue.cells.listKey(id, record)
+  ): ActiveJob<A> {
+    return {
+      id,
+      label: labelOf(id),
+      session,
+      sinceMillis: tx.nowMillis(),
+      started: record.started!,
+      timeoutMillis: record.timeout ?? this.settings.timeoutMillis,
+      value,
+      record,
+      key,
+      entry,
+      isCompleted: false,
+      isPostponed: false
+    }
+  }
+}

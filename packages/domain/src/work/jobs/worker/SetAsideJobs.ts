@@ -1,0 +1,82 @@
+/**
+ * Finds the jobs that other processes could not read, and this one can, as during a deploy.
+ *
+ * The store hands out jobs blindly, so a worker of an old release may get the same new job each time it waits. It therefore
+ * *sets the job aside*: it delays the job, and notes it in an index. A process that can read the job *recalls* and takes it
+ * in one commit. With a delay alone, 20 of 20 such jobs waited for as long as the old worker ran.
+ *
+ * Sometimes only the handler finds out that it can't read its work, as with the journal of a workflow. It then fails with
+ * `UnreadableWork`. The job is set aside during its backoff, and each other process tries it once.
+ */
+import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { decode } from "../../../core/keys/KeyDecode.ts"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { typeId } from "../../../core/typeId.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { JobQueue } from "../operations/JobQueue.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+
+/** The error of a handler whose work another release may be able to read. */
+export class UnreadableWork extends Error {
+  static readonly is = typeId(this, "UnreadableWork")
+}
+
+/** After so many processes have failed with `UnreadableWork`, a job waits for its backoff, and all may try again. */
+const maxTries = 64
+
+/** Returns the `triedBy` of an active job whose handler has failed with `UnreadableWork`. */
+export const withTry = ({ session, triedBy = [] }: JobRecord): JobRecord["triedBy"] =>
+  triedBy.length < maxTries ? [...new Set([...triedBy, murmur3(session!)])] : undefined
+
+/** Most jobs that one search reads. */
+export const maxSearchedJobs = 32
+
+interface Found {
+  /** The keys of the jobs' entries. */
+  readonly keys: ReadonlyArray<Key>
+  /** Whether the search has found nothing, and has not reached the end. */
+  readonly isMore: boolean
+}
+
+export class SetAsideJobs {
+  private readonly queue: JobQueue<any>
+  private readonly canRead: (tx: TxView, job: StoredJob) => boolean
+  /**
+   * For each engine, the key of the index before which it can read no job. So a process decodes each job once. If a slow
+   * commit puts a job before that key, the end of its delay brings it back.
+   */
+  private readonly passed = new WeakMap<object, Key>()
+
+  constructor(queue: JobQueue<any>, canRead: (tx: TxView, job: StoredJob) => boolean) {
+    this.queue = queue
+    this.canRead = canRead
+  }
+
+  /** Returns those of the next `limit` jobs that this process can read. */
+  find(tx: TxView, limit: number, session: string): Found {
+    const { base, cells } = this.queue
+    if (tx.counter(cells.setAsideCounter) === 0) return { keys: [], isMore: false }
+    const index = tx.range({
+      start: this.passed.get(tx.store) ?? cells.setAside,
+      end: prefixEnd(cells.setAside),
+      limit
+    })
+    const all = index.map(({ key }) => {
+      // The cast is right, because `setAsideKey` has made the key.
+      const [, ready, id] = decode(key.slice(cells.setAside.length)) as [number, number, string]
+      return cells.keyAt(id, ["delayed", ready])
+    })
+    tx.prefetch(all, [])
+    const jobs = all.map((key) => cells.jobWithKey(tx, key))
+    tx.prefetch(cells.valueKeys(jobs.filter((job) => job !== undefined)), [])
+    const isReadable = base.values.convertAll(
+      jobs,
+      (job) => job !== undefined && job.record.triedBy?.includes(murmur3(session)) !== true && this.canRead(tx, job)
+    )
+    const keys = all.filter((_, i) => isReadable[i])
+    const last = index[(keys.length > 0 ? isReadable.indexOf(true) : index.length) - 1]
+    if (last !== undefined) this.passed.set(tx.store, successor(last.key))
+    return { keys, isMore: keys.length === 0 && index.length === limit }
+  }
+}

@@ -1,0 +1,185 @@
+/**
+ * Makes the runs of a job queue observable, in the process of their handlers: a log line for each failure, metrics, and
+ * a span.
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Metric from "effect/Metric"
+import * as Tracer from "effect/Tracer"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import { messageOf, shorten } from "../../../data/collections/queue/leases/describeCause.ts"
+import { inTimeSlices } from "../../../data/sessions/TimeSlices.ts"
+
+/** The buckets of the histograms, from 1 ms to 4.7 hours. */
+const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
+
+/**
+ * Makes the metrics of one queue. The queue's name is an attribute from the start, because `Metric.withAttributes`
+ * would make a new Context at each update.
+ */
+const metricsOf = (queue: string) => ({
+  waitMillis: Metric.histogram("weft_job_wait_millis", {
+    description: "From when a job could start until it did, in milliseconds",
+    boundaries,
+    attributes: { queue }
+  }),
+  runMillis: Metric.histogram("weft_job_run_millis", {
+    description: "How long a handler ran, in milliseconds",
+    boundaries,
+    attributes: { queue }
+  }),
+  failures: Metric.counter("weft_job_failures_total", {
+    description: "Runs that have failed",
+    incremental: true,
+    attributes: { queue }
+  })
+})
+
+/** Characters of an error in the message of a log line. Its `Cause` is logged whole. */
+const maxLoggedCharacters = 1_000
+
+/**
+ * What `traceOf` may store: the id of a trace, the id of a span, and whether it is sampled. The lengths are limited so
+ * that the record of a job stays small. W3C's ids have 32 and 16 digits.
+ */
+export const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
+
+const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
+
+/** Returns the current span of a fiber, unless that is a local span which no tracer collects. */
+export const tracedSpanOf = (fiber: Fiber.Fiber<unknown, unknown>): Tracer.AnySpan | undefined => {
+  const { span } = fiber.cache
+  return span?._tag === "Span" && !isTraced(fiber) ? undefined : span
+}
+
+/** Returns the ids of that span as a string, for the record of a job. */
+export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
+  const span = fiber && tracedSpanOf(fiber)
+  if (span === undefined) return undefined
+  const trace = `${span.traceId} ${span.spanId} ${span.sampled ? 1 : 0}`
+  return tracePattern.test(trace) ? trace : undefined
+}
+
+/** Returns the span that `traceOf` has named. */
+const spanOf = (trace: string): Tracer.ExternalSpan => {
+  const [traceId = "", spanId = "", sampled] = trace.split(" ")
+  return Tracer.externalSpan({ traceId, spanId, sampled: sampled === "1" })
+}
+
+export interface ObservedRun {
+  readonly id: string
+  readonly name: string | undefined
+  readonly attempts: number
+  readonly waitedMillis: number
+  /** The span that added the job. */
+  readonly trace: string | undefined
+}
+
+/** Called when a handler has ended, unless it was interrupted. `cause` is why it has failed. */
+export type OnEnd = (
+  context: Context.Context<never>,
+  run: ObservedRun,
+  millis: number,
+  cause: Cause.Cause<unknown> | undefined
+) => void
+
+/**
+ * Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice.
+ */
+export const HasAdvice: unique symbol = Symbol.for("@weft/domain/HasAdvice")
+
+export class RunObserver {
+  private readonly queue: string
+  private readonly metrics: ReturnType<typeof metricsOf>
+  private readonly onEnd: OnEnd | undefined
+
+  constructor(queue: string, onEnd?: OnEnd) {
+    this.queue = queue
+    this.onEnd = onEnd
+    this.metrics = metricsOf(queue)
+  }
+
+  /**
+   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its
+   * job off (`isPostponed`).
+   */
+  observe<A, E, R>(
+    run: ObservedRun,
+    handler: () => Effect.Effect<A, E, R>,
+    isPostponed: () => boolean
+  ): Effect.Effect<A, E, R> {
+    const started = Effect.withFiber((fiber) => {
+      const clock = fiber.getRef(Clock.Clock)
+      const began = monotonicMillis(clock)
+      this.metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
+      const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
+        const millis = monotonicMillis(clock) - began
+        this.metrics.runMillis.updateUnsafe(millis, fiber.context)
+        if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return undefined
+        const cause = Exit.isSuccess(exit) || isPostponed() ? undefined : exit.cause
+        this.onEnd?.(fiber.context, run, millis, cause)
+        return cause && this.failed(run, cause)
+      })
+      return isTraced(fiber) ? this.withSpan(run, observed) : observed
+    })
+    return inTimeSlices(started)
+  }
+
+  /**
+   * Runs an attempt in a span that begins a new trace, with a link to the span that added the job. As a child of that
+   * span, the attempt could stretch a trace over days. As a child of the worker's span, it would be in a trace that
+   * never ends.
+   */
+  private withSpan<A, E, R>(
+    { attempts, id, name, trace }: ObservedRun,
+    self: Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E, R> {
+    return Effect.withSpan(self, `process ${this.queue}`, {
+      kind: "consumer",
+      root: true,
+      links: trace === undefined ? [] : [{ span: spanOf(trace), attributes: {} }],
+      attributes: {
+        "messaging.system": "weft",
+        "messaging.operation.type": "process",
+        "messaging.destination.name": this.queue,
+        "messaging.message.id": id,
+        ...(name !== undefined && { "weft.job.name": name }),
+        "weft.job.attempt": attempts
+      }
+    })
+  }
+
+  /** Runs one call for a batch of jobs, in a span that begins a new trace. Each of its jobs has a span, too. */
+  observeBatch<A, E, R>(count: number, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const attributes = {
+      "messaging.system": "weft",
+      "messaging.destination.name": this.queue,
+      "messaging.batch.message_count": count
+    }
+    const options = { kind: "consumer", root: true, attributes } as const
+    return Effect.withFiber((fiber) => (isTraced(fiber) ? Effect.withSpan(self, `batch ${this.queue}`, options) : self))
+  }
+
+  /** The queue's name in messages. */
+  get label(): string {
+    return `Job queue ${JSON.stringify(this.queue)}`
+  }
+
+  /** Logs and counts a failure. */
+  failed({ attempts, id, name }: ObservedRun, cause: Cause.Cause<unknown>): Effect.Effect<void> {
+    const why = shorten(messageOf(cause), maxLoggedCharacters)
+    const job = name === undefined ? JSON.stringify(id) : `${JSON.stringify(id)} (${name})`
+    const message = `${this.label}: attempt ${attempts} of job ${job} has failed. ${why}`
+    // A logger may throw while it formats the cause. The message is then logged without the cause.
+    const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
+    return Effect.andThen(
+      Metric.update(this.metrics.failures, 1),
+      Effect.annotateLogs(logged, { queue: this.queue, job: id, attempt: attempts })
+    )
+  }
+}

@@ -1,0 +1,83 @@
+/**
+ * Makes the `Run` that the handler of a job gets, with `complete`, `progress`, `postpone` and the like.
+ *
+ * In an outage, an error of such a call would fail the handler, and its work would be done again. So these calls wait
+ * for the end of the outage, at most until the lease ends.
+ */
+import * as Effect from "effect/Effect"
+import { millisOf } from "../../../backend/input/durations.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import type { JobQueue } from "../operations/JobQueue.ts"
+import { attemptsOf } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import { finiteMillis } from "../stored/newJob.ts"
+import { withCheckpoint } from "../stored/outputs/checkpoints.ts"
+import { encodeProgress } from "../stored/outputs/outputCodec.ts"
+import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
+import { JobLost, type Run } from "../types/JobTypes.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+
+const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
+  const message = `Job queue ${JSON.stringify(queue)}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
+  return new JobLost({ id, message })
+}
+
+/**
+ * `store` has the job. The run keeps it, because its handler may provide another one, such as a tenant's. `complete`
+ * completes the job, and returns `false` if the job no longer belongs to this run.
+ */
+export const runOf = <A, B>(
+  { base, cells }: JobQueue<A>,
+  store: StoreShape,
+  checkpoints: Outputs<any> | undefined,
+  job: ActiveJob<A>,
+  complete: (result: B) => Effect.Effect<boolean, StoreError, any>
+): Run<B, any, any> => {
+  const inOwnStore = <C>(call: Effect.Effect<C, StoreError, any>) =>
+    Effect.provideService(patiently(base.store, call), base.store, store)
+  const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
+    Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(cells.name, job))))
+  const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
+    Effect.flatten(
+      inOwnStore(
+        base.operation(label, (tx): Effect.Effect<C, JobLost> => {
+          const stored = cells.jobWithKey(tx, job.key)
+          // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
+          const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
+          return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
+        })
+      )
+    )
+  const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobRecord>) =>
+    whileOurs(label, (tx, stored) => {
+      job.entry = undefined
+      cells.move(tx, stored, { ...stored.record, ...fields(tx, stored) })
+    })
+  return {
+    queue: cells.name,
+    id: job.id,
+    name: job.record.name,
+    attempts: attemptsOf(job.record),
+    scheduledMillis: job.record.scheduled,
+    complete: (...[result]: ReadonlyArray<unknown>) =>
+      failIfLost(Effect.map(inOwnStore(complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
+    check: whileOurs("check", () => {}),
+    checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
+    saveCheckpoint: (given) =>
+      change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
+    progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
+    postpone: (delay) =>
+      Effect.map(
+        change("postpone", (tx, { record }) => ({
+          postponements: (record.postponements ?? 0) + 1,
+          postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
+          delayedAt: tx.nowMillis()
+        })),
+        () => void (job.isPostponed = true)
+      )
+  }
+}

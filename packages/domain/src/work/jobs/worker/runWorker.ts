@@ -1,0 +1,155 @@
+/**
+ * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
+ * does not answer, the worker waits and tries again.
+ *
+ * This file has the life of a worker, for `JobsImpl.ts` and for the clients of a server. The caller gives it two parts:
+ * one that takes and runs jobs, and the *scheduler's* part, which does the queue's timed work. After an interruption,
+ * running handlers may go on for a time, the *grace*.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { isOutage } from "../../../backend/errors.ts"
+import { inMillis } from "../../../backend/input/durations.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import type { Outages } from "../../../backend/Outages.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import type { WorkerOptions } from "../types/JobTypes.ts"
+import type { SharedSlots } from "./SharedSlots.ts"
+
+/** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
+export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
+  /** Opens when the grace begins. */
+  readonly stopping = Latch.makeUnsafe()
+  isGraceOver = false
+}
+
+/**
+ * Tells a handler that its worker stops. A handler with many steps can then end between two of them, with
+ * `Effect.interrupt`. That costs no attempt, and its job keeps its position. Outside a worker, the latch never opens.
+ */
+export const WorkerStopping = /* @__PURE__ */ Context.Reference<Latch.Latch>("@weft/domain/WorkerStopping", {
+  defaultValue: () => Latch.makeUnsafe()
+})
+
+/** The options of a worker that shares its `concurrency` with those of other stores. */
+export interface SharingOptions extends WorkerOptions {
+  readonly slots?: SharedSlots | undefined
+}
+
+/** One of the two parts of a worker: the part that runs jobs, or the scheduler's part. */
+export interface WorkerPart {
+  /** The worker repeats each of these in a fiber of its own. */
+  readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>
+  /** Runs once, after the loops have ended. */
+  readonly stop: Effect.Effect<void, never, any>
+}
+
+/** What the scheduler's part tells the part that takes jobs. */
+export interface Taker {
+  /** Called before the jobs of the inbox are committed. */
+  readonly expectJobs: () => void
+  /** Called with the entries of jobs that were set aside, and that this process can read (`SetAsideJobs.ts`). */
+  readonly recall: (keys: ReadonlyArray<Key>) => void
+}
+
+interface WorkerSteps {
+  /** Name of the job queue in messages. */
+  readonly label: string
+  /** Returns the object that retries calls during an outage of the store, or of the connection to its server. */
+  readonly outages: Effect.Effect<Outages, StoreError, any>
+  /**
+   * Whether this process is closing the store or the connection on purpose. The error can't tell, because a store that
+   * has stopped by itself fails with `Closed`, too.
+   */
+  readonly isClosing: Effect.Effect<boolean, never, any>
+  readonly options: WorkerOptions | undefined
+  /** Makes the part that runs jobs. */
+  readonly start: (
+    concurrency: number,
+    running: Running,
+    context: Context.Context<any>
+  ) => WorkerPart & { readonly taker?: Taker }
+  /**
+   * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
+   * job is taken.
+   */
+  readonly scheduler: (taker?: Taker) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+}
+
+/**
+ * Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. A
+ * program that ends may close its store before it interrupts its worker, which is no failure.
+ */
+export const loggingItsEnd = <A, E, R, R2 = never>(
+  label: string,
+  self: Effect.Effect<A, E, R>,
+  isClosing: Effect.Effect<boolean, never, R2> = Effect.succeed(false)
+): Effect.Effect<A, E, R | R2> =>
+  Effect.tapCause(self, (cause) =>
+    Effect.flatMap(isClosing, (ends) =>
+      ends || Cause.hasInterruptsOnly(cause)
+        ? Effect.void
+        : Effect.logError(`${label}: a worker has ended by an error, and runs no more jobs. Start it again.`, cause)
+    )
+  )
+
+/**
+ * Runs jobs until it is interrupted, or the store is closed or has stopped permanently. Survives failing handlers, and
+ * a store that does not answer for a while, or is too busy.
+ */
+export const runWorker = ({
+  label,
+  scheduler,
+  start,
+  options,
+  outages: findOutages,
+  isClosing
+}: WorkerSteps): Effect.Effect<never, StoreError, any> =>
+  Effect.gen(function* () {
+    // The cast is right, because `wholeNumber` throws only `StoreError`.
+    const concurrency = yield* Effect.try({
+      try: () => wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
+      catch: (error) => error as StoreError
+    })
+    const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
+    const outages = yield* findOutages
+    // After `CommitUnknown`, a loop undoes whatever its step may have done. So it is safe to repeat the loop then, too.
+    const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
+      Effect.forever(outages.retry(self, isOutage))
+    const running = new Running()
+    const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
+    const { taker, ...runner } = start(concurrency, running, context)
+    const { begin, ...timers } = scheduler(taker)
+    const parts = [timers, runner]
+    const unbounded = { concurrency: "unbounded", discard: true } as const
+    const loops = Effect.forEach(
+      parts.flatMap(({ loops }) => loops),
+      repeatDespiteOutages,
+      unbounded
+    )
+    const failed = Deferred.makeUnsafe<never, StoreError>()
+    // An error of `begin` is ignored. If its cause lasts, the loops get the same error, and retry or fail.
+    const work = Effect.ensuring(
+      Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
+      Effect.forEach(parts, ({ stop }) => stop, unbounded)
+    )
+    return yield* Effect.uninterruptibleMask((restore) =>
+      Effect.gen(function* () {
+        const all = yield* Effect.forkChild(work)
+        const exit = yield* Effect.exit(restore(Deferred.await(failed)))
+        // Stops taking jobs. Running handlers may go on for the grace, and are interrupted after that.
+        all.interruptUnsafe()
+        running.stopping.openUnsafe()
+        yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
+        running.isGraceOver = true
+        for (const handler of running) handler.interruptUnsafe()
+        yield* Fiber.await(all)
+        return yield* exit
+      })
+    )
+  }).pipe((worker) => loggingItsEnd(label, worker, isClosing))

@@ -1,0 +1,335 @@
+/**
+ * Runs Effect's durable workflows on a Weft store, without a cluster. Start as many processes as you like.
+ *
+ * ```ts
+ * const workers = Order.toLayer(processOrder).pipe(
+ *   Layer.provideMerge(WeftWorkflow.layer()),
+ *   Layer.provide(Store.layer(backend))
+ * )
+ * ```
+ *
+ * - **Starts, signals, `interrupt` and `resume` join your transaction.**
+ * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its result
+ *   are one commit, so they count exactly once. Such a step can wait for data with `Tx.retry`.
+ * - **An execution that fails undoes what it has done**, also on the sides of a race that have lost, and stops its children.
+ * - **An outage or a bad deploy stalls an execution**, and never ends it.
+ * - **A suspended execution holds no worker.**
+ *
+ * docs/guide/workflows.md has a whole program.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Workflow from "effect/workflow/Workflow"
+import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
+import { isOutage } from "../../backend/errors.ts"
+import { millisOption } from "../../backend/input/durations.ts"
+import { wholeOption } from "../../backend/input/numbers.ts"
+import { Recognizer } from "../../stm/interop/compensations.ts"
+import { asOwnSide } from "../../stm/interop/ownRaces.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
+import { Store } from "../../stm/store/Store.ts"
+import { adviceIn } from "../../stm/run/advice.ts"
+import { attemptOf, isInTransaction } from "../../stm/run/runTransaction.ts"
+import * as Tx from "../../stm/Tx.ts"
+import { handleJob } from "./handleJob.ts"
+import { engines } from "./manage.ts"
+import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
+import { awaitChild, startChild } from "./operations/children.ts"
+import * as Patches from "./operations/patches.ts"
+import { runStep } from "./operations/steps.ts"
+import { DataWaits } from "./run/DataWaits.ts"
+import type { Shared } from "./run/RunState.ts"
+import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { prefixes, type Ref } from "./stored/entries.ts"
+import { Executions } from "./stored/Executions.ts"
+import { startExpiry } from "./stored/expiry.ts"
+import { takenItems } from "./stored/items.ts"
+import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import * as Resume from "./stored/resume.ts"
+
+export { type Execution, list, remove, resume } from "./manage.ts"
+export { Transact, type Transactor } from "./operations/steps.ts"
+
+/** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
+export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
+  /** Prefix of the collections that have the executions. Default: `workflow`. */
+  readonly name?: string | undefined
+  /** Most executions of each workflow that this process runs at the same time. Suspended ones don't count. Default: 100. */
+  readonly concurrency?: number | undefined
+  /** Most executions of each workflow that run at the same time, over all processes. Default: unlimited. */
+  readonly maxActive?: number | undefined
+  /** Limits the runs of each workflow, over all processes. Each start and each wake-up is a run. Default: unlimited. */
+  readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
+  /**
+   * How long an execution is kept after its end. After that, its idempotency key starts a new execution. A signal that
+   * is sent before its execution exists is kept for the same time. Default: 30 days.
+   */
+  readonly keep?: Duration.Input | undefined
+  /** Most steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default: 10,000. */
+  readonly maxJournalEntries?: number | undefined
+  /** Most bytes of one execution's payload, results and signals, as JSON. Beyond that, it stops as failed. Default: 16 MiB. */
+  readonly maxJournalBytes?: number | undefined
+  /**
+   * How long a step, a child or a queued item may go on after its fiber has ended, until `weft problems` reports it. The
+   * execution still waits for it. Default: 5 minutes.
+   */
+  readonly settleTime?: Duration.Input | undefined
+}
+
+type Engine = WorkflowEngine.WorkflowEngine["Service"]
+
+/** Returns the run of this engine in which the caller is, if any. */
+const runOf = (shared: Shared): Effect.Effect<WorkflowRun | undefined> =>
+  CurrentRun.useSync((run) => (run?.shared === shared ? run : undefined))
+
+const inRun = <A, R>(
+  shared: Shared,
+  use: (run: WorkflowRun) => Effect.Effect<A, never, R>
+): Effect.Effect<A, never, R> =>
+  Effect.flatMap(runOf(shared), (run) =>
+    run === undefined ? Effect.die(new Error("Activities and durable waits work only inside a workflow")) : use(run)
+  )
+
+/**
+ * Runs a call of the store for a method of Effect's `WorkflowEngine`, whose methods have no typed errors. Inside a
+ * workflow, an error of the store ends the current run. Outside a workflow, it becomes a defect. It also becomes a
+ * defect inside a transactional step, because such a step may go on waiting for data after its run has ended.
+ */
+const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
+  const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
+  return yield* run?.guard(self) ?? Effect.orDie(asEngine(self, shared))
+})
+
+const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
+  const { job, result } = yield* executions.find(ref)
+  if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
+  if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
+  if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
+  const halt = yield* executions.entry(ref, "halt")
+  const defect = halt ? yield* defects.decode(halt.value.defect) : new Error(job.failure ?? "Cancelled")
+  return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
+}, Tx.transact)
+
+/**
+ * Lets the transaction of a caller wait, unless the execution has been deleted since the caller started or found it. The
+ * journal is read outside, so that the caller does not watch it.
+ */
+const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
+  if (yield* Tx.outside(executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
+  const text = `Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`
+  return yield* Effect.die(new Error(text))
+})
+
+const awaitResult = Effect.fnUntraced(function* (shared: Shared, workflow: Workflow.Any, ref: Ref) {
+  const result = yield* shared.executions.results.get(ref)
+  if (Option.isNone(result)) return yield* retryUnlessGone(shared, ref)
+  return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
+}, Tx.transact)
+
+/** The part of the engine that starts, watches and stops executions. */
+const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
+  const { executions, store } = shared
+  const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
+  const resumeOrDie = Effect.fnUntraced(function* (ref: Ref, interrupt?: "safe" | "unsafe") {
+    // An unknown execution or a refusal is a defect, except if the caller is a workflow. A workflow may replay this call
+    // after the other execution has ended or expired, and a defect would then make it undo its own steps.
+    const isInWorkflow = (yield* CurrentRun) !== undefined
+    const isFound = yield* interrupt || isInWorkflow
+      ? executions.resume(ref, interrupt)
+      : Resume.resume(executions, ref)
+    if (isFound || isInWorkflow || (yield* executions.results.has(ref))) return
+    const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
+    return yield* Effect.die(new Error(text))
+  })
+  const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
+    guarded(shared, Tx.transact(resumeOrDie([workflow._tag, id], interrupt)))
+  const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
+    const ref: Ref = [workflow._tag, id]
+    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
+    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
+    if (discard) return yield* guarded(shared, start)
+    yield* wait(start)
+    if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
+    // The caller's schedule limits how long it waits for a suspended execution.
+    return yield* wait(
+      Tx.transact(
+        Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : retryUnlessGone(shared, ref)))
+      )
+    )
+  })
+  return {
+    // The cast is right: only a caller with `discard` gets no result.
+    execute: (workflow, { discard, executionId, payload }) =>
+      execute(workflow, executionId, payload, discard) as Effect.Effect<any>,
+    awaitComplete: (workflow, id) => Effect.asVoid(wait(awaitResult(shared, workflow, [workflow._tag, id]))),
+    poll: (workflow, id) =>
+      Effect.map(guarded(shared, poll(shared, workflow, [workflow._tag, id])), Option.fromUndefinedOr),
+    interrupt: resume("safe"),
+    interruptUnsafe: resume("unsafe"),
+    resume: resume()
+  }
+}
+
+/**
+ * Wraps Effect's `execute`, so that a call from inside a workflow starts a *child* workflow (`children.ts`). Effect's
+ * own `execute` would interrupt a child only together with the whole parent. Here the child is also stopped if only the
+ * fiber that has started it loses a race. All other callers get Effect's `execute` (`ofCallers`).
+ */
+const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
+  Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
+    const { detached = false, discard = false, executionId } = options
+    const attempt = discard ? undefined : attemptOf(yield* Effect.fiber)
+    if (attempt !== undefined) {
+      const advice = adviceIn(attempt, {
+        inside: "Use { discard: true }.",
+        outside: "Wait for it after the transaction."
+      })
+      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. ${advice}`
+      return yield* Effect.die(new Error(message))
+    }
+    const run = yield* runOf(shared)
+    if (run === undefined || (detached && !discard)) return yield* ofCallers(workflow, options)
+    const child: Ref = [workflow._tag, executionId]
+    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(options.payload))
+    return yield* discard
+      ? Effect.as(startChild(run, child, payload, detached), executionId)
+      : awaitChild(run, workflow, child, payload)
+  })
+
+const makeShared = Effect.fnUntraced(function* (options: Options) {
+  const {
+    maxActive,
+    maxJournalBytes = 16 * 2 ** 20,
+    maxJournalEntries = 10_000,
+    rateLimit,
+    settleTime = "5 minutes"
+  } = options
+  wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
+  wholeOption("maxJournalBytes of WeftWorkflow", maxJournalBytes, 1)
+  const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
+  const recognizer = new Recognizer()
+  yield* recognizer.learnCopyOf(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }))
+  return {
+    store: yield* Store,
+    executions,
+    dataWaits: new DataWaits(executions),
+    recognizer,
+    maxJournalEntries,
+    maxJournalBytes,
+    settleMillis: Math.min(millisOption("settleTime of WeftWorkflow", settleTime), Number.MAX_SAFE_INTEGER),
+    reported: new Set<string>()
+  } satisfies Shared
+})
+
+type ForRuns = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
+
+const make = Effect.fnUntraced(function* (options: Options) {
+  const { concurrency = 100, grace, keep = "30 days" } = options
+  const keepMillis = millisOption("keep of WeftWorkflow", keep)
+  if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
+  wholeOption("concurrency of WeftWorkflow", concurrency, 1)
+  const [shared, scope] = [yield* makeShared(options), yield* Effect.scope]
+  const { dataWaits, executions, store } = shared
+  const closed = Deferred.makeUnsafe<never>()
+  yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
+  const startChores = yield* Effect.cached(
+    Effect.andThen(
+      Effect.forkIn(forever(Effect.forever(dataWaits.takeOver)), scope),
+      keepMillis < Infinity ? startExpiry(executions, keepMillis, scope) : Effect.void
+    )
+  )
+  const register = Effect.fnUntraced(
+    function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
+      yield* shared.recognizer.learnCopyOf(workflow)
+      yield* startChores
+      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
+      const queue = executions.queue(workflow._tag)
+      yield* Effect.forkScoped(
+        forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))
+      )
+    },
+    Effect.provideService(Store, store)
+  )
+  const deferredDone: Engine["deferredDone"] = Effect.fnUntraced(function* (deferred, given) {
+    const { deferredName: name, executionId, workflowName } = given
+    const run = yield* runOf(shared)
+    // A race or a queued item that has failed because of an outage has no outcome, just like a step. So nothing is
+    // stored, and the run or the item is tried again.
+    if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
+      const { cause } = given.exit
+      const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
+      if (name.startsWith(prefixes.item) && stalls(cause, yield* mustEnd)) return yield* Effect.die(Cause.squash(cause))
+      if (run?.stalls(cause)) return yield* run.abandon(cause)
+    }
+    const outcome = yield* encodeExit(deferred, given.exit)
+    const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
+    if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
+    // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
+    // commit.
+    const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
+    const complete = item?.store.engine === store.engine ? item.complete : Effect.void
+    const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
+    yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
+  })
+  // The engine of `makeUnsafe` would decode each stored outcome itself, and turn one that it can't read into a defect.
+  // So `engine` below replaces `activityExecute`, `deferredResult` and `deferredDone`. The three stubs that
+  // `makeUnsafe` gets here are never called.
+  const unused = () => Effect.never
+  const ofEffect = WorkflowEngine.makeUnsafe({
+    ...forCallers(shared, Deferred.await(closed)),
+    register,
+    scheduleClock: (_, { clock }) => inRun(shared, (run) => scheduleClock(run, clock)),
+    activityExecute: unused,
+    deferredResult: unused,
+    deferredDone: unused
+  })
+  const engine: Engine = {
+    ...ofEffect,
+    execute: withChildren(shared, ofEffect.execute),
+    activityExecute: (activity, attempt) => inRun(shared, (run) => runStep(run, activity, attempt)),
+    deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
+    deferredDone
+  }
+  engines.set(engine, shared)
+  return Context.make(WorkflowEngine.WorkflowEngine, engine)
+})
+
+/**
+ * Provides Effect's `WorkflowEngine`. A process runs the workflows whose `toLayer` it has. Without any, it can still start
+ * executions, send signals and wait for results.
+ */
+export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> =>
+  Layer.effectContext(make(options))
+
+/**
+ * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
+ * the execution had begun anything that `before` names. A signal that has only arrived has not begun. The answer is
+ * stored under `name`, so each replay gets the same.
+ *
+ * `before` names what follows the new step. If another new step follows, name that and what follows it, because an
+ * execution may have missed the first deploy. Weft can't check these names: with a wrong one, the answer is `true`.
+ *
+ * ```ts
+ * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
+ * yield* DurableClock.sleep({ name: `month ${month}`, duration: "30 days" })
+ * ```
+ *
+ * - Errors: none. The execution is failed if `before` is empty, or if one name is used at two places.
+ * - Cost: one entry of the journal, and no commit of its own.
+ */
+export const patched = (
+  name: string,
+  options: { readonly before: Patches.Next }
+): Effect.Effect<boolean, never, WorkflowEngine.WorkflowInstance> =>
+  CurrentRun.use((run) =>
+    run === undefined
+      ? Effect.die(new Error("patched works only inside a workflow that WeftWorkflow.layer runs"))
+      : Patches.patched(run, name, options.before)
+  )

@@ -1,0 +1,250 @@
+/**
+ * The handler that `WeftWorkflow.ts` gives to the job queue of a workflow. It makes one run of an execution: it reads
+ * the journal, runs the workflow (`run/phases.ts`), and stores how the run has ended.
+ *
+ * A run ends with the execution's result, suspends, or *halts*. A halted execution has failed, and waits until an
+ * operator *resumes* or interrupts it. After any other error the execution *stalls*: its job is retried. The *inbox* of
+ * an execution has the signals and interrupts that no run has moved to the journal yet.
+ */
+import * as Context from "effect/Context"
+import { WebCrypto } from "effect/crypto/WebCrypto"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Metric from "effect/Metric"
+import * as Option from "effect/Option"
+import { InMemoryThreshold } from "effect/workflow/DurableClock"
+import type * as Workflow from "effect/workflow/Workflow"
+import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { withRounds } from "../../stm/interop/idempotencyKeys.ts"
+import { UnreadableWork } from "../jobs/worker/SetAsideJobs.ts"
+import { WorkerStopping } from "../jobs/worker/runWorker.ts"
+import { Store } from "../../stm/store/Store.ts"
+import { InWorkflow } from "../../stm/run/inWorkflow.ts"
+import * as Tx from "../../stm/Tx.ts"
+import { takeOverItem } from "./operations/children.ts"
+import type { Watcher } from "./run/DataWaits.ts"
+import { type Halted, haltedFor, runPhases, type Suspended } from "./run/phases.ts"
+import type { Shared } from "./run/RunState.ts"
+import type { Command } from "./run/Wait.ts"
+import { CurrentRun, CurrentStep, WorkflowRun } from "./run/WorkflowRun.ts"
+import { choiceOf, labelOf, prefixes, type Ref } from "./stored/entries.ts"
+import { now, type Suspension, together, WorkflowFailed } from "./stored/Executions.ts"
+import { TakeOverItem } from "./stored/items.ts"
+import { Journal } from "./stored/Journal.ts"
+import { defects, encodeExit, jsonCodec } from "./stored/outcomes.ts"
+import { reopen } from "./stored/reopen.ts"
+import { commandOf } from "./stored/resume.ts"
+import { resultOf } from "./stored/timeline.ts"
+
+/** A workflow that this process runs. */
+export interface Registered {
+  readonly shared: Shared
+  readonly engine: WorkflowEngine["Service"]
+  readonly workflow: Workflow.Any
+  readonly body: (payload: object, id: string) => Effect.Effect<unknown, unknown, WorkflowInstance | WorkflowEngine>
+  readonly watch: Watcher
+}
+
+/** How many of the things that an execution waits for are named in its job. */
+const maxWaitsFor = 16
+
+const durations = Metric.histogram("weft_workflow_millis", {
+  description: "From the start of an execution until its end, in milliseconds",
+  boundaries: Array.from({ length: 17 }, (_, i) => 4 ** i)
+})
+
+/**
+ * Reads the journal and the inbox, and creates the run. If the execution has halted, this run is its resume, so it
+ * deletes the stored failures that have caused the halt. Also returns a `question` if an operator must first decide
+ * which steps run again (`reopen.ts`).
+ */
+const load = Effect.fnUntraced(function* (
+  { shared, workflow }: Registered,
+  job: WorkflowRun["job"],
+  { wait }: Suspension
+) {
+  const { dataWaits, executions } = shared
+  const ref: Ref = [workflow._tag, job.id]
+  const millis = yield* now
+  // The interrupt and the parents are also in the ranges that are read here. They are read by their keys as well,
+  // because only then will the later commits of this run find them in the read cache.
+  const reads = [
+    executions.journal.entries({ prefix: ref }),
+    executions.arrivals(ref),
+    executions.inbox.has([...ref, "interrupt", ""]),
+    executions.parents(ref),
+    wait ? dataWaits.forget(wait) : Effect.void
+  ] as const
+  const [stored, arrivals, isInterrupted] = yield* Tx.transact(Effect.all(reads, together))
+  const journal = new Journal(stored)
+  // For reports: the execution goes on after a wait. Record how long ago its latest entry was made.
+  if (stored.length > 0 && (arrivals.length > 0 || wait !== undefined)) {
+    const tally = (yield* Store).engine.reporter?.tally("signal", job.queue)
+    tally?.call()
+    tally?.time(millis - stored.reduce((latest, [, { at }]) => Math.max(latest, at), 0))
+  }
+  const halt = journal.get("halt")?.value
+  const isReopened = journal.has("reopened")
+  const question = isReopened ? reopen(journal, halt?.isChosen ? halt.forget : undefined) : undefined
+  // If the execution was interrupted instead of resumed, the failures are kept. The replay must then take the same path
+  // as before, so that it registers the same compensations. A failed compensation is always repeated.
+  if (!isReopened && halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
+    journal.forget(halt.forget)
+  journal.remove("halt", "", "now")
+  const run = new WorkflowRun(shared, workflow, job, journal, yield* WorkerStopping, yield* now)
+  run.storage.receive(arrivals, millis)
+  return { run, question }
+})
+
+/** Stores the result of the execution, and completes its job in the same commit. */
+const end = Effect.fnUntraced(function* (
+  { workflow }: Registered,
+  run: WorkflowRun,
+  exit: Exit.Exit<unknown, unknown>
+) {
+  const outcome = yield* Effect.catchDefect(encodeExit(workflow, exit), (defect) =>
+    Effect.die(
+      new Error(
+        `${run.label} has stalled, because its result does not fit its Schema. Deploy code in which it does. ${String(defect)}`
+      )
+    )
+  )
+  const ending = resultOf(outcome).outcome
+  run.journal.remove("unsettled", "", "later")
+  run.journal.remove("finalizers", "", "later")
+  yield* run.storage.finish((changes) =>
+    Tx.transact(Effect.all([changes, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
+  )
+  // Often no caller waits for the result. A bug could then undo one order after the other, and nobody would know.
+  if (Exit.isFailure(exit) && ending === "defect")
+    yield* Effect.logError(`${run.label} has ended with a defect`, exit.cause)
+  const metric = Metric.withAttributes(durations, { workflow: workflow._tag, ending })
+  yield* Metric.update(metric, Math.max(0, (yield* now) - run.journal.get("start")!.at))
+  return ending
+})
+
+/** The error of a failed execution names the steps that an operator can choose to repeat, but at most this many. */
+const maxNamed = 20
+
+/** Stores why the execution has failed, and which steps a resume may repeat. Then fails, so that the job is dead. */
+const halt = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  { choices, error, forget, isInCompensation, text }: Halted
+) {
+  const names = Object.keys(choices).filter((name) => !forget.includes(choices[name]![0]!))
+  const listed = names.slice(0, maxNamed).map((name) => JSON.stringify(name))
+  const command = (step: string) => commandOf(run.shared.executions, "resume", run.ref, "--step", step)
+  const how = names.length === 1 ? command(names[0]!) : `${command("NAME")}, with ${listed.join(", ")}`
+  const what =
+    names.length === 0 ? text : `${text} (${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}${how})`
+  const message = isInCompensation
+    ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
+    : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`
+  const value = { defect: yield* defects.encode(error ?? new Error(what)), forget, choices, isInCompensation }
+  run.owned.keepDespiteFailure()
+  run.journal.put("halt", "", { at: yield* now, value }, "now")
+  yield* run.storage.save()
+  return yield* new WorkflowFailed({ message, ...(error !== undefined && { cause: error }) })
+})
+
+/**
+ * Suspends an execution: completes its job, and adds a delayed one that is due when the first of its sleeps ends. If a
+ * signal has come during the run, the new job can start at once. A signal that comes later finds the delayed job, and
+ * wakes it.
+ */
+const suspend = Effect.fnUntraced(function* (
+  { watch }: Registered,
+  { job, ref, shared }: WorkflowRun,
+  { dueMillis, labels, probes }: Suspended,
+  changes: Command
+) {
+  const waitsFor = labels.slice(0, maxWaitsFor)
+  const replaceJob = Effect.fnUntraced(function* (value: Suspension) {
+    const queue = shared.executions.queue(ref[0])
+    yield* changes
+    const [unread] = yield* Effect.all(
+      [shared.executions.inbox.keys({ prefix: ref, limit: 1 }), job.complete()],
+      together
+    )
+    // A `resume` during the run has added a job that can start.
+    const isDue = unread.length > 0 || Option.isSome(yield* queue.get(job.id))
+    const time = isDue ? {} : dueMillis < Infinity ? { at: dueMillis } : { delay: Infinity }
+    yield* queue.add(value, { id: job.id, onDuplicate: "replace", ...time })
+  })
+  if (probes.length === 0) yield* Tx.transact(replaceJob({ waitsFor }))
+  else yield* watch(ref, probes, (wait) => replaceJob({ waitsFor, wait }))
+})
+
+/**
+ * Returns the *round* of an idempotency key: a number that becomes part of the key. It grows when a parent starts a
+ * child again, so that the steps that were undone get new keys (`reopen.ts`). Other steps keep their old round.
+ *
+ * So this function must find the step that a key belongs to. Inside a step, it is that step. Code outside a step may
+ * compute the key of a step by its name, and a compensation may compute the key of the step that it undoes. Both must
+ * get the same key as the step itself. If no step is found, the execution's current round applies.
+ */
+const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
+  // The key of a queued item must never change, because Effect names the item's signal after it.
+  if (key.startsWith(prefixes.item)) return 0
+  const step = Fiber.getCurrent()?.getRef(CurrentStep)
+  const label = state._tag === "finalizing" ? state.undoes : step?.label
+  const names = [
+    ...(step && state._tag !== "finalizing" ? [] : [key, key.replace(/^\d+-/, "")]),
+    ...(label ? [choiceOf(label)] : [])
+  ]
+  return (names.map((name) => journal.get("round", labelOf("step", name))).find(Boolean) ?? journal.get("round")!).value
+}
+
+const refusal = (holds: string | undefined): string =>
+  holds === undefined
+    ? "It writes to a store outside a step, so each replay would write again. Nothing was written. Put the write into an Activity, deploy, and resume"
+    : `It asks for ${holds} outside a step, but a suspension or a crash would give that away. Nothing was taken. Take it inside one Activity. To keep something across steps, store a claim in a transactional step. Then deploy, and resume`
+
+/**
+ * By default, Effect makes a step of each sleep of up to 60 seconds, which would count against `concurrency` and delay
+ * a stop. So all sleeps are durable, and `nextMove.ts` decides which stay in their run.
+ */
+const defaults = Context.make(InMemoryThreshold, Duration.zero)
+
+const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Context<never>) => {
+  const crypto = Context.get(outer, WebCrypto)
+  // The workflow gets the store of its own layer, which may be another than that of the engine.
+  return Context.merge(defaults, Context.omit(Store)(outer)).pipe(
+    Context.add(WorkflowInstance, run.instance),
+    Context.add(WorkflowEngine, engine),
+    Context.add(CurrentRun, run),
+    Context.add(InWorkflow, (holds) => run.refuse(refusal(holds))),
+    Context.add(
+      WebCrypto,
+      run.journal.has("round") ? withRounds(crypto, run.ref[1], (key) => roundOf(run, key)) : crypto
+    ),
+    Context.add(TakeOverItem, (item) => takeOverItem(run, item))
+  )
+}
+
+export const handleJob = Effect.fnUntraced(function* (
+  registered: Registered,
+  last: Suspension,
+  job: WorkflowRun["job"]
+) {
+  const { body, workflow } = registered
+  yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
+  const { question, run } = yield* load(registered, job, last)
+  if (question !== undefined && !run.journal.has("interrupt"))
+    return yield* halt(run, { ...haltedFor("", false), ...question })
+  const start = run.journal.get("start")
+  if (start === undefined) return
+  const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
+    const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
+    return Effect.die(new UnreadableWork(text))
+  })
+  const result = yield* runPhases(run, body(payload, job.id), contextOf(run, registered, yield* Effect.context()))
+  if (result._tag === "Halted") return yield* halt(run, result)
+  const outcome =
+    result._tag === "Ended"
+      ? yield* end(registered, run, result.exit)
+      : yield* run.storage.finish((changes) => suspend(registered, run, result, changes))
+  yield* Effect.annotateCurrentSpan("weft.workflow.outcome", outcome ?? "suspended")
+})

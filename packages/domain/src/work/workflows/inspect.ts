@@ -1,0 +1,332 @@
+/** Shows workflows and their executions to tools for operators, which have no code and no Schema of a workflow. */
+import * as Arr from "effect/Array"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { invalidInput } from "../../backend/errors.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
+import { innermostOf } from "../../stm/reports/faults.ts"
+import * as Tx from "../../stm/Tx.ts"
+import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
+import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
+import { Journal } from "./stored/Journal.ts"
+import * as Resume from "./stored/resume.ts"
+import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
+
+/**
+ * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
+ * `interrupt`. `ended`: it has a result, which may be an error.
+ */
+export type State = "ready" | "running" | "suspended" | "stalled" | "failed" | "ended"
+
+type Job = DJobs.Job<Suspension>
+
+/** A workflow of which an execution was started in this store. */
+export interface Found {
+  /** Its tag. If its engine has a `name` of its own, that and a slash come first. */
+  readonly name: string
+  readonly tag: string
+  /** The name of the job queue of its runs. */
+  readonly queue: string
+  readonly executions: Executions
+}
+
+export const of = (executions: Executions, tag: string): Found => ({
+  name: Resume.nameOf(executions.name, tag),
+  tag,
+  queue: `${executions.name}/runs/${tag}`,
+  executions
+})
+
+/** Finds the workflows among the names of a store's collections. */
+export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
+  names.flatMap((journal) => {
+    if (!journal.endsWith("/journal")) return []
+    const engine = journal.slice(0, -"/journal".length)
+    const prefix = `${engine}/runs/`
+    return names.flatMap((queue) =>
+      queue.startsWith(prefix) ? of(new Executions(engine), queue.slice(prefix.length)) : []
+    )
+  })
+
+/** Returns the names of the maps in which the engines of these workflows keep their executions. */
+export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
+  new Set(
+    workflows.flatMap(({ executions }) =>
+      ["journal", "inbox", "unsettled", "results", "ended", "watchers", "waits"].map(
+        (map) => `${executions.name}/${map}`
+      )
+    )
+  )
+
+/**
+ * Whether an execution counts as stalled. Its job is delayed between retries, but active during each retry, and the
+ * execution must not look healthy then. So an active job whose last run has failed counts, too, unless the current run
+ * has lasted longer than the longest backoff. Such a run has probably overcome the cause.
+ */
+const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number): boolean =>
+  failure !== undefined && (state === "delayed" || (state === "active" && nowMillis - startedMillis < maxBackoffMillis))
+
+const stateOf = (job: Job, nowMillis: number): State => {
+  if (isStalled(job, nowMillis)) return "stalled"
+  if (job.state === "dead" || job.state === "cancelled") return "failed"
+  return job.state === "active" ? "running" : job.state === "delayed" ? "suspended" : "ready"
+}
+
+/**
+ * For each state, a filter that finds all its jobs. It may find jobs of other states, too, so callers check `stateOf`.
+ */
+const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>>> = {
+  ready: { state: "waiting" },
+  running: { state: "active" },
+  suspended: { state: "delayed" },
+  stalled: { state: ["active", "delayed"], error: true },
+  failed: { state: ["dead", "cancelled"] }
+}
+
+/** Stalled executions are counted up to this many. The others count as suspended. */
+export const maxStalled = 1_000
+
+/**
+ * Counts the executions in each state. Also returns the job of one failed execution, and that of the stalled execution
+ * that has failed most often.
+ *
+ * Stalled and suspended executions both have delayed jobs, and there may be millions of suspended ones. A stalled job
+ * is always due within its backoff, so this looks only among the jobs that are due about now.
+ */
+export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const [queue, nowMillis] = [executions.queue(tag), yield* now]
+  const ready = { from: nowMillis - maxBackoffMillis, before: nowMillis + 2 * maxBackoffMillis }
+  const [jobs, active, delayed] = yield* Effect.all(
+    [
+      queue.counts,
+      queue.list({ state: "active", error: true }, { limit: maxStalled }),
+      queue.list({ state: "delayed", error: true, ready }, { limit: maxStalled })
+    ],
+    together
+  )
+  const retrying = active.filter((job) => isStalled(job, nowMillis))
+  // These reads are no snapshot, so a job may be in both lists.
+  const stalled = [...new Map([...retrying, ...delayed].map((job) => [job.id, job])).values()]
+  const counts = {
+    ready: jobs.waiting,
+    running: Math.max(0, jobs.active - retrying.length),
+    suspended: Math.max(0, jobs.delayed - delayed.length),
+    stalled: Math.min(stalled.length, maxStalled),
+    failed: jobs.dead + jobs.cancelled
+  }
+  const [firstFailed] = counts.failed === 0 ? [] : yield* queue.list(filters.failed, { limit: 1 })
+  return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
+})
+
+/**
+ * `recentDefects` looks at the latest `maxLatest` executions, and only at those that have ended within `defectMillis`
+ * before the very last one.
+ */
+const [maxLatest, defectMillis] = [200, 3_600_000]
+
+const latestEnded = ({ executions, tag }: Found) =>
+  executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
+
+/** Counts those of the latest `maxLatest` executions that have ended with an error, expected or not. */
+export const recentErrors = (found: Found) =>
+  Effect.map(latestEnded(found), (all) => ({
+    count: all.filter(([, ending]) => ending === "failure" || ending === "defect").length,
+    among: all.length
+  }))
+
+/** How many steps of an execution are searched for its defect. */
+const maxSteps = 50
+
+/** Counts the defects among the executions that have ended last, and describes the latest. `undefined` if there is none. */
+export const recentDefects = Effect.fnUntraced(function* (found: Found) {
+  const [{ executions, tag }, all] = [found, yield* latestEnded(found)]
+  const latest = all.filter(([[, endedMillis]]) => endedMillis >= all[0]![0][1] - defectMillis)
+  const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
+  const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
+  if (Option.isNone(result)) return undefined
+  const last = innermostOf(resultOf(result.value.value).value)
+  const steps = yield* executions.journal.entries({ prefix: [tag, ids[0]!, "step"], limit: maxSteps })
+  const step = timelineOf(steps, [], 0).findLast(
+    ({ outcome, value }) => outcome === "defect" && innermostOf(value) === last
+  )
+  const streak = Arr.takeWhile(latest, ([, ending]) => ending === "defect").length
+  return { count: ids.length, among: latest.length, streak, id: ids[0]!, last, step: step?.name }
+})
+
+/**
+ * Counts the executions that have waited longer than `settleTime` for a step, a child or an item to stop, up to
+ * `maxStalled`, and describes the oldest wait.
+ */
+export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const nowMillis = yield* now
+  const all = yield* executions.unsettled.entries({ prefix: [tag], limit: maxStalled })
+  const late = all.filter(([, { at }]) => at <= nowMillis).sort(([, a], [, b]) => a.at - b.at)
+  // The cast is right, because the kind of an entry says what it has.
+  return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
+})
+
+const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
+  job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
+
+/** Returns what a suspended execution waits for. */
+export const waitsFor = ({ executions, tag }: Found, id: string) =>
+  Effect.map(executions.queue(tag).get(id), (job) => waitsOf(Option.getOrUndefined(job)).map(awaited))
+
+/**
+ * Matches the beginning of the engine's error messages, which names the execution and its state. `whyFailed` removes
+ * it, because in a list it would push the cause out of sight.
+ */
+const preamble = /^\w+: Execution \S+ of workflow ".*?" (has failed, and waits [^.]*\. |has stalled, because |has )?/
+
+/** Returns the cause of a stall or a failure. */
+export const whyFailed = (job: Job | undefined): string | undefined =>
+  job === undefined || job.state === "cancelled"
+    ? `Its job was ${job ? "cancelled" : "removed"}. Resume or interrupt the execution`
+    : job.failure?.replace(preamble, "")
+
+const ofJob = (id: string, job: Job | undefined, nowMillis: number) => ({
+  id,
+  state: job === undefined ? "failed" : stateOf(job, nowMillis),
+  waitsFor: waitsOf(job).map(awaited),
+  failure: whyFailed(job),
+  // 8.64e15 is the latest time that a `Date` can have. A job that is due even later only waits for a signal.
+  nextMillis: job?.state === "delayed" && job.readyMillis <= 8.64e15 ? Math.floor(job.readyMillis) : undefined
+})
+
+/** Adds the payload and the time of its start to each execution. */
+const withStarts = <A extends { readonly id: string }>({ executions, tag }: Found, rows: ReadonlyArray<A>) =>
+  Effect.map(executions.journal.getMany(rows.map(({ id }) => [tag, id, "start", ""] as const)), (starts) =>
+    rows.map((row, i) => {
+      const start = Option.getOrUndefined(starts[i]!)
+      return { ...row, payload: start?.value, startedMillis: start?.at }
+    })
+  )
+
+/** Returns a page of the executions that have not ended, and the job after which the next page begins. */
+export const unended = Effect.fnUntraced(function* (
+  found: Found,
+  state: keyof typeof filters,
+  page: { readonly after: DJobs.Job<any> | undefined; readonly limit: number }
+) {
+  const [queue, nowMillis] = [found.executions.queue(found.tag), yield* now]
+  const jobs: Array<Job> = []
+  // Fetch one job more than the page holds, to learn whether there is a next page.
+  for (let { after } = page, limit = page.limit + 1; jobs.length <= page.limit; limit = Math.min(8 * limit, 1_000)) {
+    const some = yield* queue.list(filters[state], { after, limit })
+    if (some.length === 0) break
+    jobs.push(...some.filter((job) => stateOf(job, nowMillis) === state))
+    after = some.at(-1)
+  }
+  const shown = jobs.slice(0, page.limit)
+  const rows = yield* withStarts(
+    found,
+    shown.map((job) => ofJob(job.id, job, nowMillis))
+  )
+  return { rows, last: jobs.length > shown.length ? shown.at(-1) : undefined }
+})
+
+/** Returns a page of the executions that have ended, the latest first. */
+export const ended = Effect.fnUntraced(function* (found: Found, page: { cursor: string | undefined; limit: number }) {
+  const { entries, next } = yield* found.executions.ended.page({ ...page, prefix: [found.tag], reverse: true })
+  const rows = entries.map(([[, endedMillis, id], outcome]) => ({ id, state: "ended" as const, outcome, endedMillis }))
+  return { rows: yield* withStarts(found, rows), next }
+})
+
+const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>
+  Effect.map(Effect.all([inCommitOrder(journal, ref), inbox.entries({ prefix: ref })], together), (both) => both.flat())
+
+/** Returns an execution with its time line and its failed runs, all of one moment. `undefined` if there is none. */
+export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const ref: Ref = [tag, id]
+  const [{ job, result }, entries, failures] = yield* Effect.all(
+    [executions.find(ref), entriesOf(executions, ref), executions.queue(tag).failures(id)],
+    together
+  )
+  const journal = new Journal(entries)
+  const start = journal.get("start")
+  if (start === undefined && result === undefined) return undefined
+  const end = result && resultOf(result.value)
+  const halt = result === undefined ? journal.get("halt")?.value : undefined
+  return {
+    ...(end
+      ? { id, state: "ended" as const, outcome: end.outcome, endedMillis: result.at }
+      : ofJob(id, job, yield* now)),
+    payload: start?.value,
+    startedMillis: start?.at,
+    result: end?.value,
+    steps: halt && Resume.needsStep(halt) ? Resume.stepsOf(halt) : undefined,
+    isInterrupting: journal.has("interrupt") && result === undefined,
+    owed:
+      end?.outcome === "success"
+        ? []
+        : [...notUndone(journal), ...(journal.has("finalizers") ? [unnamedFinalizers] : [])].map(describe),
+    session: job?.state === "active" ? job.session : undefined,
+    parents: (journal.get("parents")?.value.all ?? []).map(([workflow, id]) => ({ workflow, id })),
+    timeline: timelineOf(entries, waitsOf(job), job?.addedMillis ?? 0),
+    failures
+  }
+}, Tx.transact)
+
+/**
+ * Interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
+ *
+ * `abort` ends the execution at once, as interrupted. That needs no worker, and no code that can read the execution.
+ * But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
+ */
+export const stop = Effect.fnUntraced(function* (
+  { executions, tag }: Found,
+  id: string,
+  action: "interrupt" | "abort"
+) {
+  const ref: Ref = [tag, id]
+  if (action === "interrupt") return yield* executions.resume(ref, "safe")
+  const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
+  const [hasEnded, exists] = yield* Effect.all(reads, together)
+  if (!exists || hasEnded) return false
+  const journal = new Journal(yield* entriesOf(executions, ref))
+  for (const [name, { value }] of journal.all("owned"))
+    if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)
+  if (journal.has("unsettled")) yield* executions.unsettled.remove(ref)
+  yield* executions.end(ref, { cause: [{}] }, "interrupted")
+  return true
+}, Tx.transact)
+
+/** Lets an execution run again, and repeat `steps` if they are given. Returns `false` if it is unknown or has succeeded. */
+export const resume = ({ executions, tag }: Found, id: string, steps?: ReadonlyArray<string>) =>
+  Resume.resume(executions, [tag, id], steps)
+
+/** How many failed executions `resumeFailed` reads at a time. */
+const failedPerPage = 500
+
+/**
+ * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many, and
+ * the ids of those that are `left`, because each needs the name of a step.
+ */
+export const resumeFailed = Effect.fnUntraced(function* ({ executions, tag }: Found, error?: string) {
+  const [queue, filter] = [executions.queue(tag), { ...filters.failed, ...(error !== undefined && { error }) }]
+  // List all first. An execution that fails again at once would otherwise come a second time.
+  const ids: Array<string> = []
+  for (let page = yield* queue.list(filter, { limit: failedPerPage }); page.length > 0;) {
+    ids.push(...page.map(({ id }) => id))
+    page = yield* queue.list(filter, { after: page.at(-1), limit: failedPerPage })
+  }
+  const resumeOne = Effect.fnUntraced(function* (id: string) {
+    const halt = yield* executions.entry([tag, id], "halt")
+    return halt && Resume.needsStep(halt.value) ? "left" : yield* queue.retry(id)
+  }, Tx.transact)
+  const outcomes = yield* Effect.forEach(ids, resumeOne, { concurrency: 32 })
+  return { resumed: outcomes.filter((it) => it === true).length, left: ids.filter((_, i) => outcomes[i] === "left") }
+})
+
+/** Deletes an execution that has ended, so that its idempotency key is free. Returns `false` if there is none. */
+export const remove = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const ref: Ref = [tag, id]
+  const reads = [executions.results.get(ref), executions.journal.has([...ref, "start", ""])] as const
+  const [result, exists] = yield* Tx.transact(Effect.all(reads, together))
+  if (Option.isSome(result)) while (yield* Tx.transact(executions.deleteSome([tag, result.value.at, id])));
+  else if (exists)
+    return yield* invalidInput(
+      `Execution ${id} of workflow ${JSON.stringify(tag)} has not ended, so it was not removed. Interrupt it, and wait for its end`
+    )
+  return Option.isSome(result)
+})

@@ -1,0 +1,107 @@
+/**
+ * Starts the work that other workers do for an execution: its *children*, which are workflows that it calls, and the
+ * *items* that it puts into a `DurableQueue`. The execution *owns* such work, and can stop it, unless a child is
+ * *detached*.
+ *
+ * The last commit of a child or an item sends its outcome as a signal. So a replay of the owner need not read the child
+ * or the item, which may have expired by then.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Random from "effect/Random"
+import type * as Schema from "effect/Schema"
+import * as Activity from "effect/workflow/Activity"
+import * as DurableDeferred from "effect/workflow/DurableDeferred"
+import { isInTransaction } from "../../../stm/run/runTransaction.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { asEngine, CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
+import { now } from "../stored/Executions.ts"
+import type { Item } from "../stored/items.ts"
+import type { Schemas } from "../stored/outcomes.ts"
+import { describe } from "../stored/timeline.ts"
+
+/** The part of a commit that starts a child which this execution owns, and records that in the journal. */
+const startOwned = Effect.fnUntraced(function* (
+  { journal, ref, shared, storage }: WorkflowRun,
+  child: Ref,
+  payload: Schema.Json
+) {
+  const [name, at] = [childSignal(child), yield* now]
+  const owned = storage.record("owned", name, { at, value: { state: "running", child } })
+  const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value)
+  const [value] = yield* Effect.all([started, owned], { concurrency: 2 })
+  if (value !== undefined) yield* storage.record("signal", name, { at, value })
+})
+
+const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
+  const { journal, owned, ref, shared, storage } = run
+  // This execution has stopped the child earlier. Only an owner can start a stopped child again, so it first restarts
+  // the child as its owner, and gives up the ownership below.
+  if (owned.stateOf(childSignal(child)) === "stopped")
+    yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
+  if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
+  yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
+})
+
+/** Starts a child, and does not wait for its end. Inside a transaction, the start joins that. */
+export const startChild = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  child: Ref,
+  payload: Schema.Json,
+  isDetached: boolean
+) {
+  const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
+  const start = (isDetached ? startDetached : startOwned)(run, child, payload)
+  if (isInTransaction(yield* Effect.context())) {
+    const state = run.owned.stateOf(name)
+    if (state === "released" || state === "stopping") {
+      const text = `${run.label} has stalled, because a transaction starts ${describe(labelOf("signal", name))}, which is still stopping. It goes on by itself after that`
+      return yield* run.abandon(Cause.fail(new Error(text)))
+    }
+    if (!isDetached) (yield* CurrentStep)?.children.add(name)
+    if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
+      yield* Effect.orDie(asEngine(Tx.transact(start), run.shared))
+    return
+  }
+  yield* run.ask({ kind, name, work: { _tag: "outside", start } })
+  if (!isDetached) run.owned.hold(run.coroutineOf(yield* Effect.fiber), name)
+})
+
+export const awaitChild = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  schemas: Schemas,
+  child: Ref,
+  payload: Schema.Json
+) {
+  const work = { _tag: "outside", start: startOwned(run, child, payload) } as const
+  const exit = yield* run.outcome({ kind: "signal", name: childSignal(child), work }, schemas)
+  // As in Effect's engines, the interrupt of a child is a defect of its parent.
+  const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+  return yield* isInterrupted ? Effect.die(`${child[0]}.execute: execution "${child[1]}" was interrupted`) : exit
+})
+
+/**
+ * Takes over an item that the workflow puts into a `DurableQueue`. Returns `false` if the queue is not in the store of
+ * the workflows.
+ *
+ * Effect offers the item again at each replay, and then waits for the item's signal. Here the offer is only remembered.
+ * The item is really added when the run starts the work of that wait. So a coroutine that has lost a race adds nothing,
+ * and each attempt and each resume gets an item of its own.
+ */
+export const takeOverItem = Effect.fnUntraced(function* (run: WorkflowRun, item: Item) {
+  if (!item.name.startsWith(prefixes.item) || item.store.engine !== run.shared.store.engine) return false
+  const [awaited, attempt] = [`${item.name}/${item.id}`, yield* Activity.CurrentAttempt]
+  const name = attempt === 1 ? awaited : `${awaited}-${attempt}`
+  const start = Effect.gen(function* () {
+    const [workflowName, executionId] = run.ref
+    const token = new DurableDeferred.TokenParsed({ workflowName, executionId, deferredName: name }).asToken
+    // A resume may start an item again while the job of its first start has not ended. So each job gets a random id.
+    const id = `${item.id}-${(yield* Random.nextIntBetween(0, 2 ** 48)).toString(36)}`
+    yield* item.add(id, Object.assign({}, item.element, { token }))
+    yield* run.storage.record("owned", name, { at: yield* now, value: { state: "running", item: [item.queue, id] } })
+  })
+  run.owned.offers.set(awaited, { kind: "signal", name, work: { _tag: "outside", start } })
+  return true
+})

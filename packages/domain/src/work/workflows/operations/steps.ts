@@ -1,0 +1,260 @@
+/**
+ * Runs the activities of a workflow, each in a fiber of its own, and puts their outcomes into the journal.
+ * `WeftWorkflow.ts` calls `runStep` for each activity.
+ *
+ * A *step* is one attempt of an activity. A *plain* step runs first, and its outcome is stored afterwards. A
+ * *transactional* step commits its writes together with its outcome. After an outage, a step has no outcome, and the
+ * execution *stalls*: its job is retried.
+ */
+import * as Cause from "effect/Cause"
+import * as ClusterSchema from "effect/cluster/ClusterSchema"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { withoutPromise } from "../../../backend/input/promises.ts"
+import { messageOf } from "../../../data/collections/queue/leases/describeCause.ts"
+import type { AnyExit } from "../../../stm/interop/compensations.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import { InWorkflow } from "../../../stm/run/inWorkflow.ts"
+import { isInTransaction } from "../../../stm/run/runTransaction.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { OnWait } from "../../../stm/waiting/OnWait.ts"
+import type { Coroutine } from "../run/Coroutine.ts"
+import type { Probe } from "../run/DataWaits.ts"
+import { allowsWork } from "../run/nextMove.ts"
+import type { StepState, Wait, Work } from "../run/Wait.ts"
+import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { type Entry, type Outcome } from "../stored/entries.ts"
+import { now, together } from "../stored/Executions.ts"
+import { encodeExit } from "../stored/outcomes.ts"
+
+type AnyActivity = Activity.Activity<any, any, any>
+
+/** Runs an effect as a transaction of the store, as `Tx.transact` and `PostgresTx.transact` do. */
+export type Transactor = <A, E, R>(body: Effect.Effect<A, E, R>) => Effect.Effect<A, unknown, unknown>
+
+/**
+ * Makes an activity a transaction of another kind than `Tx.transact`. With
+ * `activity.annotate(WeftWorkflow.Transact, PostgresTx.transact)`, its SQL commits together with its result.
+ */
+export const Transact: Context.Reference<Transactor | undefined> = Context.Reference<Transactor | undefined>(
+  "@weft/domain/WeftWorkflow/Transact",
+  { defaultValue: () => undefined }
+)
+
+/** A step that has begun. */
+interface Step {
+  readonly run: WorkflowRun
+  readonly activity: AnyActivity
+  readonly wait: Wait
+  readonly entryOf: (outcome: Outcome) => Effect.Effect<Entry<"step">>
+}
+
+const idle: StepState = { _tag: "idle" }
+
+/** The error that rolls back the transaction of a step which must not write any more, as after an interrupt. */
+const refused = Symbol.for("@weft/domain/WeftWorkflow/refused")
+
+const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
+  const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
+  return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
+}
+
+/**
+ * Runs a step, and stores its journal entry in the same transaction. If the journal has no such entry afterwards, the
+ * step has written nothing.
+ */
+const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Transactor) {
+  const { activity, entryOf, run, wait } = step
+  const { journal, shared, storage } = run
+  const context = yield* Effect.context<any>()
+  if ((Context.getOrUndefined(context, Store) ?? shared.store).engine !== shared.store.engine)
+    return yield* Effect.die(new Error(`The step "${activity.name}" is a transaction, but not of the workflows' store`))
+  // Effect repeats an interrupted activity by itself, unless the workflow instance is marked as suspended. Inside one
+  // transaction, the writes of both runs would be committed. So the activity gets an instance with that mark.
+  const inside = context.pipe(
+    Context.add(Store, shared.store),
+    Context.add(WorkflowInstance, { ...Context.get(context, WorkflowInstance), suspended: true })
+  )
+  const probe: Probe = {
+    key: wait.name,
+    step: Effect.scoped(withoutPromise("transaction", activity.execute)).pipe(
+      Effect.flatMap((value) => encodeExit(activity, Exit.succeed(value))),
+      Effect.flatMap(entryOf)
+    ),
+    // The casts are right: the context of an activity has the services of its transaction, or that dies.
+    transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) =>
+      Effect.provideContext(
+        transactor(body) as Effect.Effect<A, unknown, any>,
+        Context.add(inside, OnWait, onWait)
+      ) as Effect.Effect<A, unknown>
+  }
+  const enter = (state: StepState) => {
+    if (wait.state._tag !== "aborting") wait.state = state
+    run.changed()
+  }
+  // If this step is the run's only wait, its commit also stores the unsaved changes of the journal. Otherwise the run
+  // has stored them before the step began.
+  const isAlone = !run.hasRivals
+  // The step's own code runs first, and the reads that protect its commit come afterwards. A step that calls `Tx.retry`
+  // without having read anything could never wake, and is refused. If the engine had read something before, that
+  // mistake would go unnoticed.
+  const attempt = Effect.gen(function* () {
+    // A step that waits for data runs again when the data comes. The execution may have been interrupted by then.
+    if (!allowsWork(run, wait)) return yield* Effect.fail(refused)
+    enter({ _tag: "running" })
+    const entry = yield* probe.step
+    const writes = [storage.record("step", wait.name, entry), storage.write(isAlone ? storage.unsaved : [])]
+    const [isInterrupted] = yield* run.guard(Effect.all([storage.fence, storage.noteProgress, ...writes], together))
+    if (isInterrupted || !allowsWork(run, wait)) return yield* Effect.fail(refused)
+    wait.state = { _tag: "committing" }
+  })
+  const exit = yield* Effect.exit(probe.transact(attempt, () => enter({ _tag: "waitsForData", probe })))
+  if (Exit.isSuccess(exit) || Cause.squash(exit.cause) === refused) return
+  if (Cause.hasInterruptsOnly(exit.cause) || run.stalls(exit.cause)) return yield* stall(step, exit.cause)
+  if (wait.state._tag !== "committing") return yield* exit
+  // A transactor may fail after its commit. The step has then succeeded.
+  const stored = yield* run.guard(shared.executions.entry(run.ref, "step", wait.name))
+  return stored === undefined ? yield* exit : journal.learn("step", wait.name, stored)
+})
+
+/**
+ * Handles a plain step that has succeeded, but whose result can't be stored. The step has taken effect. Storing a
+ * failure instead would keep its compensation from running, so the execution waits for an operator.
+ */
+const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
+  // Without the entry `begun`, an interrupt of the execution does not run the step again. That is right if the step has
+  // no compensation, because nothing needs its result then.
+  if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
+  const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
+  return { _tag: "paused", fault: text }
+}
+
+const storeOutcome = Effect.fnUntraced(function* (
+  { activity, entryOf, run, wait }: Step,
+  coroutine: Coroutine,
+  exit: AnyExit
+) {
+  for (const child of run.owned.takeFrom(coroutine)) wait.children.add(child)
+  const entry = yield* entryOf(yield* encodeExit(activity, exit))
+  const cause = Exit.isFailure(exit) ? exit.cause : undefined
+  const repair = run.failures.take(cause, wait.path)
+  const needsRepair = cause !== undefined && Object.keys(repair.choices).length > 0
+  run.journal.put("step", wait.name, needsRepair ? { ...entry, repair } : entry, "now")
+  run.journal.remove("begun", wait.name, "later")
+  return idle
+})
+
+/** Runs a step, and returns the next state of its wait. */
+const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
+  const { activity, run, wait } = step
+  const { journal } = run
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
+  const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
+    Effect.catchCauseIf(run.stalls, (cause) => {
+      // An interrupt need not wait for the end of an outage, unless a compensation depends on the step.
+      const isGivenUp =
+        run.state._tag === "stopping" && wait.compensations.length === 0 && wait.coroutine.step === undefined
+      return isGivenUp ? Effect.interrupt : stall(step, cause)
+    }),
+    Effect.tapCauseIf(Cause.hasDies, (cause) => {
+      run.defects.set(wait.label, Cause.squash(cause))
+      return Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
+    }),
+    Workflow.intoResult,
+    Effect.exit
+  )
+  if (run.state._tag === "closed") return idle
+  if (Exit.isSuccess(ran) && ran.value._tag === "Complete") {
+    const { exit } = ran.value
+    if (Exit.isFailure(exit)) return yield* storeOutcome(step, coroutine, exit)
+    if (transactor) return idle
+    const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, coroutine, exit))
+    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
+  }
+  journal.remove("begun", wait.name, "later")
+  // The step has died, and the workflow does not turn defects into results (`CaptureDefects`). So the execution stalls.
+  // But if it is being interrupted, it must be able to end, and the step is left without an outcome.
+  if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle
+  return { _tag: "paused" } satisfies StepState
+})
+
+/**
+ * Returns the workflow as its steps see it, without the annotation `SuspendOnFailure`. With it, Effect would suspend at
+ * each step that fails, before the workflow's function could handle the error.
+ */
+const forSteps = (workflow: Workflow.Any): Workflow.Any => {
+  if (!Context.get(workflow.annotations, Workflow.SuspendOnFailure)) return workflow
+  const annotations = Context.omit(Workflow.SuspendOnFailure, Workflow.CaptureDefects)(workflow.annotations)
+  return Object.create(workflow, { annotations: { value: annotations } })
+}
+
+const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
+  const { annotations } = activity
+  const transactor =
+    Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
+  const start = (wait: Wait) => {
+    const { instance, nowMillis: began, shared, state } = run
+    const undoes = state._tag === "finalizing" ? { undoes: state.undoes } : {}
+    const unwinds = state._tag === "unwinding" ? { unwinds: true } : {}
+    const entryOf = (value: Outcome) =>
+      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
+        at,
+        value,
+        took: at - began,
+        ...undoes,
+        ...unwinds,
+        ...(wait.children.size > 0 && { children: [...wait.children] })
+      }))
+    const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
+      const isAborted = wait.state._tag === "aborting"
+      wait.state = Exit.isSuccess(exit) ? exit.value : idle
+      return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
+    })
+    const own = WorkflowInstance.initial(forSteps(instance.workflow), instance.executionId)
+    const inside = context.pipe(
+      Context.add(WorkflowInstance, own),
+      Context.add(CurrentStep, wait),
+      Context.add(InWorkflow, (holds) => void (wait.holds = holds ?? wait.holds))
+    )
+    return run.coroutines.fork(running, inside, wait).fiber
+  }
+  return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
+}
+
+/**
+ * Returns the name under which a step is stored. The compensations of two steps may use activities with the same name,
+ * and both must run. So the second one gets a name that also says which work it undoes.
+ */
+const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
+  const key = `${name}/${attempt}`
+  if (state._tag !== "finalizing") return key
+  const own = `${name} (for ${state.undoes})/${attempt}`
+  return journal.has("step", own) || (journal.get("step", key) ?? state).undoes !== state.undoes ? own : key
+}
+
+/** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */
+const insideTransaction = (activity: AnyActivity, attempt: number, outer: Wait | undefined) => {
+  const refuse = (text: string) => Effect.die(new Error(`The activity "${activity.name}" ${text}`))
+  if (outer?.work?._tag !== "transactional")
+    return refuse("can't run inside a transaction. Annotate it with ClusterSchema.WithTransaction instead")
+  if (attempt > 1 && !outer.name.endsWith(`/${attempt}`))
+    return refuse(
+      "can't be retried inside one transaction, because the writes of all attempts would count. Nothing was written. Put Activity.retry around the transactional step"
+    )
+  return Effect.exit(withoutPromise("transaction", activity.execute))
+}
+
+export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: AnyActivity, attempt: number) {
+  const context = yield* Effect.context<any>()
+  if (isInTransaction(context))
+    return new Workflow.Complete({
+      exit: yield* insideTransaction(activity, attempt, Context.get(context, CurrentStep))
+    })
+  const name = keyOf(run, activity.name, attempt)
+  const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
+  return new Workflow.Complete({ exit })
+})

@@ -1,0 +1,205 @@
+/**
+ * The reads and the commits of a run. Each commit checks that the run still has its job.
+ *
+ * The generators below are methods instead of closures. V8 makes a new prototype for each generator function, so
+ * creating them for each run would be slow.
+ *
+ * `drive.ts` calls `save` to store the changes of the journal. The *inbox* of an execution has the signals and
+ * interrupts that have arrived from outside. `receive` moves them into the journal.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { constVoid } from "effect/Function"
+import { isOutage } from "../../../backend/errors.ts"
+import { StoreError } from "../../../backend/StoreError.ts"
+import type { JobLost } from "../../jobs/DJobs.ts"
+import { StepLimit } from "../../../stm/store/StepLimit.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import { patiently } from "../../../stm/run/patiently.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import type { Entry, Kind, Stored } from "../stored/entries.ts"
+import { now, together, WorkflowFailed } from "../stored/Executions.ts"
+import type { Change } from "../stored/Journal.ts"
+import { stalls } from "../stored/outcomes.ts"
+import type { CompensationLog } from "./CompensationLog.ts"
+import type { OwnedWork } from "./OwnedWork.ts"
+import type { RunState } from "./RunState.ts"
+import type { Command } from "./Wait.ts"
+
+type Run = RunState & { readonly compensationLog: CompensationLog; readonly owned: OwnedWork }
+
+/** Most changes of the journal, and most starts and stops of children, in one commit. */
+const maxChanges = 200
+
+export class RunStorage {
+  private readonly run: Run
+  private readonly limit = new StepLimit(maxChanges)
+  private hasAdvanced = false
+  /**
+   * What the run knows of its inbox:
+   * - `read`: the run has read the inbox, and has not waited or committed since.
+   * - `unknown`: an entry may have arrived since.
+   * - `watched`: a fiber waits for the next entry (`watchInbox`).
+   * - `hasNews`: an entry has arrived, and the run must read the inbox before its next move.
+   */
+  inbox: "read" | "unknown" | "watched" | "hasNews" = "read"
+  /**
+   * The store's time just before the inbox was last read. The run knows all signals up to this time. A sleep that is
+   * due later must not end yet, because it might overtake a signal that the run has not read.
+   */
+  knownMillis = 0
+
+  constructor(run: Run) {
+    this.run = run
+  }
+
+  /**
+   * Turns a permanent refusal of the store into `WorkflowFailed`, which waits for an operator. Otherwise the job would
+   * be retried, and each retry would repeat the step and be refused again. Returns other errors unchanged.
+   */
+  explain<E>(error: E): E | WorkflowFailed {
+    if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
+    const message = `${this.run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
+    return new WorkflowFailed({ message })
+  }
+
+  /** Moves entries of the inbox into the journal. `millis` is the store's time just before they were read. */
+  receive(entries: Stored, millis: number): void {
+    const run = this.run
+    this.knownMillis = Math.max(this.knownMillis, millis)
+    for (const [[, , kind, name], entry] of entries) {
+      if (run.journal.isTakenFromInbox(kind, name)) continue
+      run.journal.takeFromInbox(kind, name, kind === "signal" && run.owned.endsStop(name, entry) ? undefined : entry)
+      if (kind === "interrupt" && run.state._tag === "running") run.state = { _tag: "stopping" }
+    }
+  }
+
+  readonly readInbox = Effect.gen(() => this.readInboxSteps());
+
+  private *readInboxSteps() {
+    const { executions, store } = this.run.shared
+    if (this.inbox !== "watched") this.inbox = "read"
+    const millis = yield* now
+    this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.run.ref)), isOutage), millis)
+  }
+
+  /**
+   * Waits until the inbox has a new entry, and tells the run. An error is ignored here: the run then reads the inbox
+   * itself, and gets the error there.
+   */
+  readonly watchInbox = Effect.gen({ self: this }, function* () {
+    const { journal, ref, shared } = this.run
+    const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
+      Tx.check(keys.some(([, , kind, name]) => !journal.isTakenFromInbox(kind, name)))
+    )
+    yield* Effect.ignore(patiently(Store, Tx.transact(hasNews)))
+    this.inbox = "hasNews"
+    this.run.changed()
+  })
+
+  /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
+  readonly fence = Effect.gen(() => this.fenceSteps());
+
+  private *fenceSteps() {
+    const { job, journal, ref, shared } = this.run
+    // The two reads are made one after the other. Both are usually in the cache, so making them concurrent would gain
+    // nothing.
+    yield* job.check
+    const isNew = !journal.has("interrupt") && (yield* shared.executions.inbox.has([...ref, "interrupt", ""]))
+    if (isNew) this.inbox = "hasNews"
+    return isNew
+  }
+
+  /** Adds an entry to the journal, in the current transaction. */
+  record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
+    const { journal, ref, shared } = this.run
+    const learn = Effect.sync(() => journal.learn(kind, name, entry))
+    return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
+  }
+
+  /**
+   * Saves a checkpoint of the job when a step is stored, at most once in a run, and only if the job has been tried
+   * before. The reason is that a job which crashes often backs off for hours, and is dead in the end. A long execution
+   * that still completes steps should not die that way, and a checkpoint resets the count of its crashes.
+   */
+  readonly noteProgress = Effect.gen(() => this.noteProgressSteps());
+
+  private *noteProgressSteps() {
+    const { job, journal } = this.run
+    if (job.attempts === 1 || this.hasAdvanced) return
+    yield* job.saveCheckpoint(journal.size)
+    yield* Tx.onCommit(Effect.sync(() => void (this.hasAdvanced = true)))
+  }
+
+  get unsaved(): ReadonlyArray<Change> {
+    this.run.compensationLog.countUnnamed()
+    return this.run.journal.unsaved(this.run.nowMillis)
+  }
+
+  /** The commands that stop the children and items which the run has released. They go into the next commit. */
+  private get stops(): ReadonlyArray<Command> {
+    const { journal, owned, ref, shared } = this.run
+    return owned.namesIn("released").map((name) => {
+      const entry = journal.get("owned", name)!
+      return Effect.flatMap(shared.executions.release(ref, name, entry.value), (state) =>
+        this.record("owned", name, { ...entry, value: { ...entry.value, state } })
+      )
+    })
+  }
+
+  /** Whether the changes are few and small enough to join a commit that can't be divided. */
+  get fitsAnyCommit(): boolean {
+    const { unsaved } = this
+    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.stops.length === 0
+  }
+
+  /** Writes changes in the current transaction. */
+  write(changes: ReadonlyArray<Change>): Command {
+    const { journal, ref, shared } = this.run
+    if (changes.length === 0) return Effect.void
+    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
+  }
+
+  /**
+   * Commits changes and commands. During an outage it waits instead of failing, so that the outcomes of finished steps
+   * are not lost. A lost reply does not make it commit twice.
+   */
+  private commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    if (this.inbox === "read") this.inbox = "unknown"
+    return patiently(Store, Tx.transact(Effect.gen(() => this.commitBody(changes, commands))))
+  }
+
+  private *commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    yield* this.fence
+    yield* this.write(changes)
+    if (commands.length > 0) yield* Effect.all(commands, together)
+    if (changes.some(({ entry, kind }) => kind === "step" && entry)) yield* this.noteProgress
+  }
+
+  /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
+  save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, JobLost | StoreError | WorkflowFailed, Store> {
+    const [changes, commands] = [[...this.unsaved], [...this.stops, ...starts]]
+    const saveSome = (limit: number) => {
+      const some = changes.slice(0, limit)
+      const next = commands.slice(0, limit - some.length)
+      return Effect.map(this.commit(some, next), () => {
+        changes.splice(0, some.length)
+        commands.splice(0, next.length)
+      })
+    }
+    const saveAll = Effect.whileLoop({
+      while: () => changes.length + commands.length > 0,
+      body: () => this.limit.run(saveSome),
+      step: constVoid
+    })
+    return Effect.mapError(saveAll, (error) => this.explain(error))
+  }
+
+  /**
+   * Runs `last`, which makes the last commit of the run. If the unsaved changes are few, `last` gets a command that
+   * writes them in its own transaction. Otherwise they are stored first.
+   */
+  finish<A, E>(last: (changes: Command) => Effect.Effect<A, E, Store>) {
+    return Effect.flatMap(this.fitsAnyCommit ? Effect.void : this.save(), () => last(this.write(this.unsaved)))
+  }
+}

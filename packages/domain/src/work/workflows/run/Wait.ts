@@ -1,0 +1,81 @@
+/**
+ * The types of a wait: a step, signal, sleep or child that a coroutine has asked its run for, and has not got yet.
+ * `WorkflowRun.ts` keeps the waits of a run, and `nextMove.ts` decides which to start or end.
+ */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { AnyFiber } from "../../../stm/interop/fibers.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import type { Transaction } from "../../../stm/Tx.ts"
+import type { Entry } from "../stored/entries.ts"
+import type { Compensation, OuterStep } from "./Coroutine.ts"
+import type { Probe } from "./DataWaits.ts"
+
+/** An effect that runs inside the next commit of the run, such as the start of a child. */
+export type Command = Effect.Effect<void, StoreError, Store | Transaction>
+
+/**
+ * What the run must start so that a wait gets its outcome: the code of a step (`plain`), a step that commits together
+ * with its result (`transactional`), or a child or an item that runs elsewhere (`outside`). `nextMove.ts` decides when.
+ */
+export type Work =
+  | {
+      readonly _tag: "plain" | "transactional"
+      readonly start: (wait: Wait) => AnyFiber
+      /** Whether its result says nothing, so that the function can go on without the step. */
+      readonly isVoid: boolean
+    }
+  | { readonly _tag: "outside"; readonly start: Command }
+
+export interface Request {
+  /** The kind and the name of the entry that answers the wait. A sleep is answered by its time, too. */
+  readonly kind: "step" | "signal" | "owned" | "detached"
+  readonly name: string
+  readonly work?: Work | undefined
+}
+
+/**
+ * Only a step leaves the state `idle`.
+ *
+ * | state | the step | next |
+ * | --- | --- | --- |
+ * | `idle` | has not begun, or has ended | `running` |
+ * | `running` | runs its code | any |
+ * | `committing` | has asked the store to commit, so it must not be interrupted | `idle`; `running` after a conflict |
+ * | `waitsForData` | is a transaction that has called `Tx.retry` | `running`, `aborting` |
+ * | `aborting` | is interrupted, and runs its finalizers | `idle` |
+ * | `paused` | has called `Workflow.suspend`, or has a `fault` that waits for a person. Any wait that is refused has that | none in this run |
+ */
+export type StepState =
+  | { readonly _tag: "idle" | "running" | "committing" | "aborting" }
+  | { readonly _tag: "waitsForData"; readonly probe: Probe }
+  | { readonly _tag: "paused"; readonly fault?: string }
+
+/**
+ * The time that a step has lost because no run was there to start it.
+ *
+ * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
+ * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win at once.
+ * So the run holds it back, and the step gets the time that it would have had (`headStartEnd` in `nextMove.ts`).
+ */
+export interface HeadStart {
+  readonly cameMillis: number
+  readonly givenMillis: number
+}
+
+export interface Wait extends Request, OuterStep {
+  readonly id: string
+  /** That of the `Activity.retry` around the wait, or else 1. */
+  readonly attempt: number
+  readonly compensations: ReadonlyArray<Compensation>
+  readonly headStart: HeadStart | undefined
+  state: StepState
+  /** The names of the children that the step leaves to its coroutine. */
+  readonly children: Set<string>
+  /** The fiber of the step's code. */
+  fiber: AnyFiber | undefined
+  resume: (self: Effect.Effect<Entry>) => void
+}
+
+/** Whether its coroutine will not go on, so that the wait must start nothing new. */
+export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed

@@ -1,0 +1,197 @@
+/**
+ * The main loop of a run. Whenever all fibers of the workflow are blocked, it asks `nextMove.ts` for a *move*, such as
+ * starting a step or passing on a result, and makes that move. `phases.ts` calls it for the workflow's function, and
+ * for each compensation.
+ *
+ * The loop also decides when to store the journal. Each change of the journal has an urgency: `now` is stored before
+ * the next move, `beforeWork` before any work starts or the run waits, and `later` with some later commit. So nothing
+ * outside the process can depend on a change that a crash would lose.
+ */
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import type { AnyFiber } from "../../../stm/interop/fibers.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import { isTimer, labelOf } from "../stored/entries.ts"
+import { now, WorkflowFailed } from "../stored/Executions.ts"
+import { describe, listOf } from "../stored/timeline.ts"
+import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
+import { isCancelled, type Wait } from "./Wait.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
+
+/**
+ * A run that only waits for steps begins to watch its inbox for an interrupt after so many milliseconds. Most steps end
+ * sooner, and so save the cost of that watch.
+ */
+const listenAfterMillis = 1_000
+
+/** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
+export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
+  new Error(
+    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
+    cause === undefined ? undefined : { cause }
+  )
+
+/**
+ * Returns a failure if the journal would exceed its limits with `added` more entries. The limits apply only in the
+ * state `running`, so that an `interrupt` can still run handlers and compensations, and end the execution.
+ */
+const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number): Action | undefined => {
+  const hasTooMany = journal.size + added > shared.maxJournalEntries
+  if (state._tag !== "running" || (!hasTooMany && journal.bytes <= shared.maxJournalBytes)) return undefined
+  const [what, limit] = hasTooMany
+    ? (["too many steps, sleeps, signals and children", "maxJournalEntries"] as const)
+    : ([`a journal of ${journal.bytes} bytes`, "maxJournalBytes"] as const)
+  const message = `${label} has ${what} (${limit} is ${shared[limit]}). It has stopped, and keeps what it has done. Raise ${limit} and resume it, or interrupt it. Let a long loop go on in a new execution, and keep large results in a collection`
+  return Effect.fail(new WorkflowFailed({ message }))
+}
+
+/**
+ * Whether the journal must be stored before the run starts work or waits. If there are several waits, even changes that
+ * are not urgent must be stored. One of them may be the start of a sleep. If the process crashed during a long step,
+ * that sleep would otherwise begin anew.
+ */
+const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
+  journal.hasUnsaved(hasRivals ? "later" : "beforeWork") || owned.namesIn("released").length > 0
+
+/**
+ * Starts the work of some waits. If something must be stored first, this only makes that commit, and the loop then
+ * decides again. Children and queued items are started by that commit itself.
+ */
+const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {
+  const { compensationLog, journal, storage } = run
+  for (const wait of waits) {
+    compensationLog.open(wait)
+    // The entry `begun` lets a later run know that a plain step may have taken effect before a crash. It costs an extra
+    // commit, so it is written only if the execution has something to undo.
+    const mustMark =
+      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && compensationLog.hasWork
+    if (mustMark && journal.get("begun", wait.name)?.value !== "running")
+      journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
+  }
+  const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
+  // The commit of a transactional step may also store the unsaved changes, but only if they are few and small.
+  const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
+  if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
+  for (const wait of waits) {
+    if (wait.work === undefined || wait.work._tag === "outside") continue
+    wait.state = { _tag: "running" }
+    wait.fiber = wait.work.start(wait)
+  }
+  return undefined
+}
+
+/**
+ * Updates the journal entry `unsettled`, which names work that should stop but still runs. `weft problems` reports it
+ * after `settleTime`.
+ */
+const noteUnsettled = (run: WorkflowRun): void => {
+  const { journal, owned, state } = run
+  const [wait] = state._tag === "stopping" ? stepsToSettle(run) : [...run.waits.values()].filter(isCancelled)
+  const [name] = owned.namesIn("released", "stopping")
+  const label = wait?.label ?? (name && labelOf("signal", name))
+  if (label === undefined) journal.remove("unsettled", "", "later")
+  else if (journal.get("unsettled")?.value !== label)
+    journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
+}
+
+/**
+ * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
+ * `listenAfterMillis`, this first stores all changes, and starts to watch the inbox.
+ */
+const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
+  const { journal, nowMillis, storage } = run
+  if (mustSave(run)) return storage.save()
+  const listenMillis = run.lastEventMillis + listenAfterMillis
+  const lasts = nowMillis >= listenMillis
+  if (lasts) noteUnsettled(run)
+  if (lasts && journal.hasUnsaved("later")) return storage.save()
+  const expectsSignal =
+    run.waits.size === 0
+      ? run.owned.namesIn("stopping").length > 0
+      : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
+  if ((lasts || expectsSignal) && storage.inbox !== "watched") {
+    storage.inbox = "watched"
+    return Effect.forkScoped(storage.watchInbox)
+  }
+  if (storage.inbox === "read") storage.inbox = "unknown"
+  return run.nextChange(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis) - nowMillis)
+}
+
+const interruptFunction = (run: WorkflowRun): void => {
+  run.noteEvent("given", stopPath, "beforeWork")
+  if (run.state._tag === "finalizing") return
+  if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
+  run.coroutines.reason = "failed"
+  for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()
+}
+
+const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
+  switch (move._tag) {
+    case "give":
+      return run.give(move.wait, move.entry, move.isLogged)
+    case "drop":
+      return run.drop(move.wait, move.isLogged)
+    case "skip":
+      return run.skip(move.wait)
+    case "abort":
+      move.wait.state = { _tag: "aborting" }
+      run.giveUp(move.wait)
+      run.coroutines.reason = "lost"
+      return move.wait.fiber!.interruptUnsafe()
+    case "release":
+      return run.owned.release(move.wait.name)
+    case "releaseAll":
+      return run.owned.releaseAll()
+    case "revive":
+      return run.history.discard(move.wait.id)
+    case "passHistory":
+      return run.history.passUntil(move.until)
+    case "interruptCoroutine":
+      return run.coroutines.interrupt(move.coroutine)
+    case "interruptFunction":
+      return interruptFunction(run)
+    case "readInbox":
+      return checkRoom(run, 0) ?? run.storage.readInbox
+    case "start":
+      return checkRoom(run, move.waits.length) ?? start(run, move.waits)
+    case "wait":
+      return wait(run, fiber, move.untilMillis)
+    case "stall": {
+      const [first] = run.waits.values()
+      const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
+      return Effect.andThen(run.storage.save(), Effect.fail(error))
+    }
+    case "suspend":
+      // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
+      // must wait for their outcomes.
+      if (run.owned.namesIn("released").length > 0) return run.storage.save()
+      return checkRoom(run, 0) ?? suspend(run)
+  }
+}
+
+const suspend = (run: WorkflowRun): void => {
+  noteUnsettled(run)
+  run.state = { _tag: "closed" }
+}
+
+/** Makes moves until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed. */
+export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
+  const fiber = yield* Effect.fiber
+  while (true) {
+    run.nowMillis = Math.max(run.nowMillis, yield* now)
+    const { instance, journal, state, storage } = run
+    if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
+    if (journal.hasUnsaved("now")) yield* storage.save()
+    else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
+    else if (storage.inbox === "hasNews") yield* storage.readInbox
+    // The workflow's own code has called `Workflow.suspend`.
+    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)
+    else if (isDone()) return true
+    else {
+      const action = make(run, fiber, nextMove(run))
+      if (action !== undefined) yield* action
+    }
+  }
+})

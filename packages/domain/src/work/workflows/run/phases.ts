@@ -1,0 +1,278 @@
+/**
+ * Takes a run from its start to its `Result`, for `handleJob.ts`. `runPhases` goes through these phases, and `drive.ts`
+ * makes the moves in each:
+ * - The workflow's function runs, or is replayed, until it ends.
+ * - After a failure, the journal records that the undoing begins, and the run waits until its children have stopped.
+ * - The finalizers run, the last one first. After a failure, these include the compensations.
+ * - The run stops the children and items that the execution still owns.
+ *
+ * The run can pause in any phase. It is then `Suspended` until a signal or a time, or `Halted` until an operator
+ * resumes it.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { capitalize } from "effect/String"
+import * as Workflow from "effect/workflow/Workflow"
+import { messageOf } from "../../../data/collections/queue/leases/describeCause.ts"
+import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
+import { isWork, labelIn, labelOf, type Repair } from "../stored/entries.ts"
+import { decodeExit, encodeExit } from "../stored/outcomes.ts"
+import type { Question } from "../stored/reopen.ts"
+import { describe, listOf } from "../stored/timeline.ts"
+import type { Coroutine } from "./Coroutine.ts"
+import type { Probe } from "./DataWaits.ts"
+import { drive, lacksCompensations } from "./drive.ts"
+import { dueOf } from "./nextMove.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+/** The execution has failed, and waits until an operator resumes it. */
+export interface Halted extends Question, Repair {
+  readonly _tag: "Halted"
+  readonly error?: unknown
+  readonly isInCompensation: boolean
+}
+
+export interface Suspended {
+  readonly _tag: "Suspended"
+  readonly labels: ReadonlyArray<string>
+  readonly dueMillis: number
+  readonly probes: ReadonlyArray<Probe>
+}
+
+export type Result = { readonly _tag: "Ended"; readonly exit: AnyExit } | Halted | Suspended
+
+/**
+ * If a coroutine waits for something in memory, no signal will wake its suspended execution. The execution then runs
+ * again after half its age, but at least after this many milliseconds.
+ */
+const minLookAgainMillis = 60_000
+
+const isInterruption = (exit: AnyExit): boolean => Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+
+export const haltedFor = (text: string, isInCompensation: boolean): Halted => ({
+  _tag: "Halted",
+  text,
+  forget: [],
+  choices: {},
+  isInCompensation
+})
+
+const haltedBy = (run: WorkflowRun, cause: Cause.Cause<unknown>, isInCompensation: boolean): Halted => {
+  const repair = run.failures.take(cause)
+  const [label] = repair.forget
+  const text =
+    label !== undefined
+      ? `${capitalize(describe(label))} has failed`
+      : Object.keys(repair.choices).length === 0
+        ? "Its code has failed"
+        : "Its code has failed. Later steps may have handled a failure, or undone earlier work. So a resume repeats a step only if you name it"
+  const error = (Cause.hasDies(cause) && label !== undefined && run.defects.get(label)) || Cause.squash(cause)
+  return { ...haltedFor(text, isInCompensation), ...repair, error }
+}
+
+const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
+  halts[0] && {
+    ...halts[0],
+    forget: halts.flatMap(({ forget }) => forget),
+    choices: Object.assign({}, ...halts.map(({ choices }) => choices))
+  }
+
+/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`patches.ts`). */
+const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
+  for (const { label, path, state } of waits.values()) {
+    const own = !isWork(label) || state._tag === "waitsForData" ? [label] : []
+    for (const each of [...path.slice(0, -1).map(labelIn), ...own])
+      if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
+  }
+}
+
+/** Says what a run that has just closed is waiting for. */
+const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
+  const { journal, nowMillis } = run
+  const waits = [...run.waits.values()]
+  noteAwaited(run)
+  for (const { name } of waits.filter(({ innerWaits }) => innerWaits > 0))
+    journal.put("begun", name, { at: run.resumed.get(name)?.cameMillis ?? nowMillis, value: "waiting" }, "later")
+  for (const { state } of waits)
+    if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
+  if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
+  // A coroutine that waits for a semaphore or a queue in memory most likely depends on another coroutine, whose signal
+  // will wake the execution. In case it does not, the execution also runs again after a while.
+  const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
+  const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
+  const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
+  return {
+    _tag: "Suspended",
+    labels: [...new Set([...shown.map(({ label }) => label), ...stopping])],
+    dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
+    probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
+  }
+}
+
+/**
+ * Makes moves until a coroutine has ended. Then interrupts its forks that still have waits, and lets these waits end.
+ * Returns the coroutine's exit, or `undefined` if the run must pause.
+ */
+const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Coroutine) {
+  if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
+  const exit = fiber.pollUnsafe()!
+  if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
+  if (run.waits.size === 0) return exit
+  run.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"
+  const forks = [...run.waits.values()].flatMap(({ coroutine }) => (coroutine.step ? [] : coroutine.ancestry.reverse()))
+  for (const coroutine of forks) coroutine.fiber.interruptUnsafe()
+  return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
+})
+
+/** Returns the exit that the execution will have, or why it waits for a resume. Fails if the run must be retried. */
+const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
+  const { instance, journal } = run
+  const { annotations } = instance.workflow
+  const undo = journal.get("undo")
+  if (undo !== undefined)
+    return yield* Effect.mapError(decodeExit(instance.workflow, undo.value), (it) => run.unreadable("its function", it))
+  if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
+  if (Exit.isSuccess(exit)) return exit
+  const halted = haltedBy(run, exit.cause, false)
+  const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
+  // `escapes`: the failure does not become the execution's result, so the job fails and is retried.
+  const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
+  if (halts || (journal.has("parents") && (!escapes || journal.has("interrupt")))) {
+    const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices }
+    journal.put("repair", "", { at: run.nowMillis, value }, "later")
+  }
+  // An execution that was interrupted must end, instead of waiting for a resume or being retried.
+  if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
+  if (halts) return halted
+  if (escapes) return yield* Effect.die(Cause.squash(exit.cause))
+  return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
+})
+
+/**
+ * Records in the journal that the undoing begins, so that no later run continues the function. A compensation may wait
+ * or fail, and a later run may replay the function with mended code. If the function then went past its old failure, it
+ * could ship an order that was already refunded.
+ */
+const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit) {
+  const { instance, journal, owned } = run
+  if (journal.has("undo")) return
+  owned.releaseAll()
+  const hasWork = finalizersOf(instance.scope).length > 0 || owned.namesIn("released", "stopping").length > 0
+  if (hasWork)
+    journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
+})
+
+/** Runs the finalizers, the last one first, and takes each from the list. If one fails, the others still run. */
+const finalize = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  finalizers: Array<Finalizer>,
+  ending: AnyExit,
+  context: Context.Context<never>
+) {
+  const halts: Array<Halted> = []
+  while (finalizers.length > 0) {
+    const finalizer = finalizers.pop()!
+    const [label] = run.compensationLog.labelsOf(finalizer)
+    if (label !== undefined && Exit.isSuccess(ending)) continue
+    run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
+    // Forget the failures so far, so that a halt in this finalizer names only its own.
+    run.failures.take(undefined)
+    const coroutine = run.fork(
+      run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
+      context
+    )
+    const exit = yield* exitOf(run, coroutine)
+    if (exit === undefined) {
+      const pause = pauseOf(run, true)
+      if (pause._tag === "Halted") return allOf([...halts, pause])
+      // If the worker is shutting down, suspend instead of halting, so that the next worker runs the other
+      // compensations.
+      return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
+    }
+    if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
+    else run.compensationLog.recordDone(finalizer)
+  }
+  const left =
+    Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
+  if (left !== "") {
+    const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step`
+    halts.push(haltedFor(text, true))
+  }
+  return allOf(halts)
+})
+
+const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
+
+/**
+ * Stops the children and items that the execution still owns at its end. If the execution is itself a child, it waits
+ * until they have stopped, because its parent may begin to undo it as soon as it has ended.
+ */
+const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
+  const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
+  if (left.length > 0)
+    yield* run.warnOnce(
+      `has ended, and so interrupts ${listOf(left)}. Wait for a child, or start it with { discard: true, detached: true }`
+    )
+  run.owned.releaseAll()
+  return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
+})
+
+/** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
+export const runPhases = Effect.fnUntraced(function* <R>(
+  run: WorkflowRun,
+  body: Effect.Effect<unknown, unknown, R>,
+  context: Context.Context<R>
+): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
+  const { compensationLog, instance, journal } = run
+  const finalizers: Array<Finalizer> = []
+  const releaseResources = Effect.suspend(() => {
+    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter(
+      (each) => !compensationLog.isDurable(each)
+    )
+    // Each finalizer runs in a fiber of its own. If it asks for a step, the closed run interrupts that fiber, and this
+    // must not hit the fiber of the job.
+    return Effect.forEach(left.reverse(), (release) =>
+      Effect.suspend(() => release(Exit.void)).pipe(
+        Effect.catchCauseIf(Cause.hasDies, (cause) =>
+          Effect.logWarning(`${run.label} can't release a resource`, cause)
+        ),
+        Effect.forkChild({ uninterruptible: true }),
+        Effect.flatMap(Fiber.await)
+      )
+    )
+  })
+  yield* Effect.addFinalizer(() =>
+    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, releaseResources])
+  )
+
+  yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
+  const exit = yield* exitOf(run, run.fork(body, context))
+  if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
+  // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further
+  // than the code that failed. So the function is stopped here.
+  if (exit === undefined) yield* run.close
+  const ending = yield* endingOf(run, exit ?? Exit.void)
+  if (ending._tag === "Halted") return ending
+
+  run.state = { _tag: "unwinding" }
+  instance.suspended = false
+  instance.interrupted = isInterruption(ending)
+  if (Exit.isFailure(ending)) {
+    if (compensationLog.missing.length > 0) {
+      const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
+      return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
+    }
+    yield* beginUndo(run, ending)
+    if (!(yield* untilStopped(run))) return pauseOf(run, false)
+  }
+
+  compensationLog.countUnnamed()
+  finalizers.push(...takeFinalizers(instance.scope, ending))
+  return (
+    (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }
+  )
+}, Effect.scoped)

@@ -1,0 +1,396 @@
+/**
+ * Keeps the executions of workflows in a store. An execution that has not ended is a journal and exactly one job, and
+ * the state of that job is the state of the execution. Runs, callers and operators change executions through this
+ * class. A `Ref` names an execution by its workflow and id. A *child* is an execution that another one, its *parent*,
+ * has started. Only the parent that is its *owner* may stop it or start it again. docs/internals/WORKFLOWS.md has the
+ * design.
+ *
+ * This file knows no Schema of a workflow, and loads nothing of `effect/workflow`. So the command line can use it.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { storeNow } from "../../../backend/time/storeTime.ts"
+import * as DMap from "../../../data/collections/map/DMap.ts"
+import * as DJobs from "../../jobs/DJobs.ts"
+import { withoutInbox } from "../../jobs/inbox/handles.ts"
+import { HasAdvice } from "../../jobs/worker/observeRun.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import {
+  childSignal,
+  Ending,
+  Entry,
+  isFailure,
+  isSameRef,
+  type Key,
+  Kind,
+  type Outcome,
+  type Owned,
+  type Parents,
+  Ref,
+  type Stored
+} from "./entries.ts"
+import { type ItemQueue, itemQueue } from "./items.ts"
+import type { Change } from "./Journal.ts"
+
+/** Names one wait for data, and who watches it (`DataWaits.ts`). */
+export const DataWait = Schema.Tuple([Schema.String, Schema.Int])
+export type DataWait = readonly [watcher: string, number: number]
+
+/** The value of an execution's job: what the last run has waited for. */
+const Suspension = Schema.Struct({
+  /** The labels of the first few things that it waits for (`labelOf`). */
+  waitsFor: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** Set if a step waits for data. */
+  wait: Schema.optionalKey(DataWait)
+})
+export type Suspension = typeof Suspension.Type
+
+/** Most entries of a journal that one transaction deletes. */
+const maxDeleted = 500
+
+/** Makes the job of an execution dead, so that the execution waits for `resume`. After any other error it is retried. */
+export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("WorkflowFailed", {
+  message: Schema.String,
+  cause: Schema.optionalKey(Schema.Defect())
+}) {
+  readonly [HasAdvice] = true
+}
+
+/** The longest backoff of a stalled execution, in milliseconds. */
+export const maxBackoffMillis = 60_000
+
+const isFailed = Schema.is(WorkflowFailed)
+const retry = Schedule.min([Schedule.exponential("200 millis"), Schedule.spaced(maxBackoffMillis)]).pipe(
+  Schedule.while(({ input }) => !isFailed(input))
+)
+
+type Limits = Pick<DJobs.MakeOptions<never, never, never>, "maxActive" | "rateLimit">
+type Queue = DJobs.DJobs<Suspension, unknown, Store, unknown, number>
+
+export const together = { concurrency: "unbounded" } as const
+
+export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
+
+/**
+ * Returns the entries of an execution in the order of their commits. Their times are not enough, because several may be
+ * of the same millisecond. So this sorts by version, which is right unless a restore has written the entries.
+ */
+export const inCommitOrder = Effect.fnUntraced(function* (map: DMap.DMap<Key, Entry>, ref: Ref) {
+  const keys = yield* map.keys({ prefix: ref })
+  return (yield* Effect.forEach(keys, (key) => map.getVersioned(key), together))
+    .flatMap((entry, i) => (Option.isSome(entry) ? [{ ...entry.value, key: keys[i]! }] : []))
+    .sort((a, b) => a.version - b.version)
+    .map(({ key, value }) => [key, value] as const)
+})
+
+/** The methods that change something must run inside a transaction. */
+export class Executions {
+  readonly name: string
+  readonly journal: DMap.DMap<Key, Entry>
+  /**
+   * The signals and interrupts that no run has moved to the journal yet. They have a map of their own, so that a run
+   * can read and watch only what is new.
+   */
+  readonly inbox: DMap.DMap<Key, Entry>
+  /**
+   * A copy of each journal entry of the kind `unsettled`, which names work that should have stopped by some time. So
+   * `weft problems` need not read journals.
+   */
+  readonly unsettled: DMap.DMap<Ref, Entry>
+  /**
+   * The results of executions, for which callers wait. If results were in the journal's map, the store would report
+   * each step of each execution to the processes of these callers.
+   */
+  readonly results: DMap.DMap<Ref, Entry>
+  /** The executions that have a result, in the order in which they expire. */
+  readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
+  private readonly queues = new Map<string, Queue>()
+  private readonly itemQueues = new Map<string, ItemQueue>()
+  private readonly limits: Limits
+
+  constructor(name: string, limits: Limits = {}) {
+    const { Finite, String, Tuple } = Schema
+    this.name = name
+    const entries = { key: Tuple([String, String, Kind, String]), value: Entry, partitionBy: "local" } as const
+    this.journal = DMap.make(`${name}/journal`, entries)
+    this.inbox = DMap.make(`${name}/inbox`, entries)
+    this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry, partitionBy: "local" })
+    this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry, partitionBy: "local" })
+    this.ended = DMap.make(`${name}/ended`, {
+      key: Tuple([String, Finite, String]),
+      value: Ending,
+      partitionBy: "local"
+    })
+    this.limits = limits
+  }
+
+  queue(workflow: string): Queue {
+    let queue = this.queues.get(workflow)
+    if (queue === undefined) {
+      // An operator may cancel the job. It is kept then, so that the execution shows as failed and can be resumed.
+      const options = { ...this.limits, value: Suspension, checkpoint: Schema.Int, retry, keepCancelled: Infinity }
+      this.queues.set(workflow, (queue = withoutInbox(DJobs.make(`${this.name}/runs/${workflow}`, options))))
+    }
+    return queue
+  }
+
+  /** Returns the job and the result of an execution. It has one of them, or does not exist. */
+  find(ref: Ref) {
+    const job = Effect.map(this.queue(ref[0]).get(ref[1]), Option.getOrUndefined)
+    return Effect.all({ job, result: Effect.map(this.results.get(ref), Option.getOrUndefined) }, together)
+  }
+
+  private itemQueue(name: string): ItemQueue {
+    let queue = this.itemQueues.get(name)
+    if (queue === undefined) this.itemQueues.set(name, (queue = itemQueue(name)))
+    return queue
+  }
+
+  /**
+   * Returns the entries in the inbox of an execution. If several have the same time, adds fractions of a millisecond to
+   * the times, so that they sort in the order of their commits.
+   */
+  readonly arrivals = Effect.fnUntraced({ self: this }, function* (ref: Ref) {
+    const all: Stored = yield* this.inbox.entries({ prefix: ref })
+    if (new Set(all.map(([, { at }]) => at)).size === all.length) return all
+    const ordered = yield* inCommitOrder(this.inbox, ref)
+    return ordered.map(([key, entry], i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
+  })
+
+  readonly write = Effect.fnUntraced({ self: this }, function* (ref: Ref, changes: ReadonlyArray<Change>) {
+    const [removed, taken]: [Array<Key>, Array<Key>] = [[], []]
+    for (const { entry, isFromInbox, kind, name } of changes) {
+      const key = [...ref, kind, name] as const
+      if (entry === undefined) removed.push(key)
+      else yield* this.journal.set(key, entry)
+      if (isFromInbox) taken.push(key)
+      if (kind === "unsettled") yield* entry ? this.unsettled.set(ref, entry) : this.unsettled.remove(ref)
+    }
+    if (removed.length > 0) yield* this.journal.removeMany(removed)
+    if (taken.length > 0) yield* this.inbox.removeMany(taken)
+  })
+
+  /** Returns an entry of a journal. */
+  entry<K extends Kind>(ref: Ref, kind: K, name = "") {
+    // The cast is right, because the kind of an entry says what it has.
+    return Effect.map(this.journal.get([...ref, kind, name]), (it) => Option.getOrUndefined(it) as Entry<K> | undefined)
+  }
+
+  parents(ref: Ref) {
+    return Effect.map(this.entry(ref, "parents"), (entry): Parents => entry?.value ?? { all: [] })
+  }
+
+  private setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
+    const value: Parents = { all, ...(owner && { owner }) }
+    return Effect.flatMap(now, (at) => this.journal.set([...ref, "parents", ""], { at, value }))
+  }
+
+  /** Starts an execution, unless it exists. Returns whether it is new. */
+  readonly start = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json) {
+    const key = [...ref, "start", ""] as const
+    const [{ job, result }, exists] = yield* Effect.all([this.find(ref), this.journal.has(key)], together)
+    if (result !== undefined) return false
+    // An operator may have removed the job. The steps in the journal belong to the first payload.
+    if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
+    if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
+    return !exists
+  })
+
+  /**
+   * Starts a child for `parent`, whose journal has no outcome of it. If the child has an outcome already, returns that.
+   * Otherwise the parent will get the outcome as a signal.
+   *
+   * `earlier` is the parent's entry from an earlier start of the same child. It is given if the parent has stopped the
+   * child since, or if a resume has deleted the child's outcome.
+   */
+  readonly startChild = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, payload: Schema.Json, parent: Ref, earlier: Owned | undefined) {
+      const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
+      // The cast is right, because each result is an outcome.
+      if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
+      if (earlier && !(yield* this.journal.has([...ref, "start", ""]))) {
+        const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired or was removed, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
+        return { cause: [{ defect }] } satisfies Outcome
+      }
+      if (result !== undefined && earlier) yield* this.reopen(ref, payload, result, earlier)
+      // The child has a result and names this parent as its owner, but the parent has never started it. So it was the
+      // child of an earlier execution that had the same key as the parent. It is deleted, and then starts anew.
+      else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+      if (yield* this.start(ref, payload)) return yield* Effect.as(this.setParents(ref, [parent], parent), undefined)
+      if (yield* this.isAbove(ref, parent)) {
+        const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
+        return { cause: [{ defect }] } satisfies Outcome
+      }
+      yield* this.setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+      return undefined
+    }
+  )
+
+  /**
+   * Makes a child that has ended run again: removes its result and its interrupts, and marks it as `reopened`. Its next
+   * run then cleans up its journal (`reopen.ts`). A child that had succeeded counts as undone as a whole, because its
+   * parent has compensated it.
+   */
+  private readonly reopen = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
+      const [at, round] = [yield* now, yield* this.entry(ref, "round")]
+      const value = { isUndone: earlier.isUndone ?? !isFailure(result), round: (round?.value ?? 0) + 1 }
+      const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
+      yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
+      yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)
+      yield* this.journal.set([...ref, "reopened", ""], { at, value })
+      yield* this.journal.set([...ref, "start", ""], { at, value: payload })
+    }
+  )
+
+  /** Whether `ref` is `other`, or one of its ancestors. */
+  private readonly isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {
+    const seen = [other]
+    for (const each of seen) {
+      if (isSameRef(each, ref)) return true
+      for (const above of (yield* this.parents(each)).all)
+        if (!seen.some((it) => isSameRef(it, above))) seen.push(above)
+    }
+    return false
+  })
+
+  /** Lets an execution outlive its parents. */
+  disown(ref: Ref) {
+    return Effect.flatMap(this.parents(ref), ({ all, owner }) =>
+      owner ? this.setParents(ref, all, undefined) : Effect.void
+    )
+  }
+
+  /**
+   * Stops a child or an item that `ref` owns under `name`, and returns its new state. A child that has other parents
+   * keeps running for them.
+   */
+  readonly release = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string, owned: Owned) {
+    // The work has ended already, and its outcome is in the inbox.
+    if (yield* this.inbox.has([...ref, "signal", name])) return "stopping"
+    if ("item" in owned) {
+      const [queue, id] = [this.itemQueue(owned.item[0]), owned.item[1]]
+      const job = Option.getOrUndefined(yield* queue.get(id))
+      // An item that has begun may have taken effect, so it runs to its end.
+      const hasBegun = job !== undefined && (job.attempts > 0 || job.checkpoint !== undefined)
+      if (hasBegun && job.finishedMillis === undefined) return "stopping"
+      if (job !== undefined) yield* queue.remove(id)
+      return "stopped"
+    }
+    const { all, owner } = yield* this.parents(owned.child)
+    const others = all.filter((each) => !isSameRef(each, ref))
+    if (isSameRef(owner, ref) && others.length === 0)
+      return (yield* this.resume(owned.child, "safe")) ? "stopping" : "stopped"
+    if (others.length < all.length)
+      yield* this.setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
+    return "stopped"
+  })
+
+  isInterrupted(ref: Ref) {
+    return this.has([...ref, "interrupt", ""])
+  }
+
+  /** Whether the journal or the inbox has an entry. */
+  private has(key: Key) {
+    return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
+  }
+
+  /**
+   * Stores a signal, unless it has a value already, and wakes its execution. A run in progress needs no wake-up, because
+   * it suspends only if its inbox is empty.
+   *
+   * If the execution does not exist yet, the signal is kept for `earlyMillis`. Without `earlyMillis`, it is dropped. If
+   * the execution has ended, the signal is kept only if it is a child, because its parent may start it again.
+   */
+  readonly signal = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, name: string, value: Schema.Json, earlyMillis?: number) {
+      const key = [...ref, "signal", name] as const
+      const queue = this.queue(ref[0])
+      const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.has(key)], together)
+      if (isKnown) return
+      const entry = { at: yield* now, value }
+      if (Option.isSome(job)) {
+        yield* this.inbox.set(key, entry)
+        if (job.value.state === "delayed") yield* queue.retry(ref[1])
+      } else if (earlyMillis === undefined) return
+      else if (!(yield* this.results.has(ref))) yield* this.inbox.set(key, entry, { timeToLive: earlyMillis })
+      else if ((yield* this.parents(ref)).owner !== undefined) yield* this.inbox.set(key, entry)
+    }
+  )
+
+  /** Lets a suspended execution run. A failed one stays as it is. */
+  wake([workflow, id]: Ref) {
+    const queue = this.queue(workflow)
+    return Effect.flatMap(queue.get(id), (job) =>
+      Option.isSome(job) && job.value.state === "delayed" ? Effect.asVoid(queue.retry(id)) : Effect.void
+    )
+  }
+
+  /**
+   * Lets an execution run once more, even if it has failed or is running. With `interrupt`, that run ends it. Returns
+   * `false` if the execution has ended or does not exist.
+   */
+  readonly resume = Effect.fnUntraced({ self: this }, function* (ref: Ref, interrupt?: "safe" | "unsafe") {
+    const [workflow, id] = ref
+    const { job, result } = yield* this.find(ref)
+    // The journal decides whether the execution exists, because an operator may have removed its job.
+    if (result !== undefined || !(yield* this.journal.has([...ref, "start", ""]))) return false
+    for (const name of interrupt === undefined ? [] : interrupt === "safe" ? [""] : ["", "unsafe"]) {
+      const key = [...ref, "interrupt", name] as const
+      if (!(yield* this.has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
+    }
+    if (interrupt === "unsafe" && job?.state === "active") yield* this.queue(workflow).cancel(id)
+    const value = Option.getOrElse(job?.value ?? Option.none(), () => ({}))
+    yield* this.queue(workflow).add(value, { id, onDuplicate: "debounce", delay: 0 })
+    return true
+  })
+
+  /** Stores the result of an execution whose job this transaction has completed, and tells its parents. */
+  readonly end = Effect.fnUntraced({ self: this }, function* (ref: Ref, outcome: Outcome, ending: Ending) {
+    const at = yield* now
+    const queue = this.queue(ref[0])
+    // A `resume` during the last run may have added another job, which must go. This looks before it removes, because
+    // `remove` of a job that is not there would cost a round trip, to read the queue's inbox of SQL jobs.
+    if (Option.isSome(yield* queue.get(ref[1]))) yield* queue.remove(ref[1])
+    yield* this.results.set(ref, { at, value: outcome })
+    yield* this.ended.set([ref[0], at, ref[1]], ending)
+    for (const parent of (yield* this.parents(ref)).all) yield* this.signal(parent, childSignal(ref), outcome)
+  })
+
+  /**
+   * Deletes a part of an execution that has ended, and returns whether more is left. The result is deleted last. Until
+   * then the execution counts as ended, so no new execution with the same id can start and find the rest of the old
+   * journal.
+   */
+  readonly deleteSome = Effect.fnUntraced({ self: this }, function* (key: readonly [string, number, string]) {
+    const { ended, inbox, journal, results } = this
+    const ref = [key[0], key[2]] as const
+    const page = { prefix: ref, limit: maxDeleted }
+    const [exists, keys, unread] = yield* Effect.all(
+      [ended.has(key), journal.keys(page), inbox.keys(page), results.has(ref)],
+      together
+    )
+    // Another process has deleted the execution already. The journal may now belong to a new execution with the same
+    // id.
+    if (!exists) return false
+    for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
+      // The cast is right, because the kind of an entry says what it has.
+      const owned = Option.getOrThrow(entry).value as Owned
+      if ("item" in owned) yield* this.itemQueue(owned.item[0]).remove(owned.item[1])
+    }
+    const isMore = keys.length === maxDeleted || unread.length === maxDeleted
+    // If more is left, keep the entry `parents`, so that the owner still recognizes its child. But delete `start` at
+    // once, so that the owner can't start the child again with half a journal.
+    yield* journal.removeMany(
+      isMore ? [...keys.filter(([, , kind]) => kind !== "parents"), [...ref, "start", ""]] : keys
+    )
+    if (unread.length > 0) yield* inbox.removeMany(unread)
+    if (!isMore) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
+    return isMore
+  })
+}

@@ -1,0 +1,218 @@
+/**
+ * The types of the entries in an execution's journal, and the functions that name them. Pure.
+ *
+ * Each entry has a *kind* and a name, which together are its *label*. `Values` lists the kinds. The *function* is the
+ * body of the workflow. A *resume* is an operator's request to go on with a failed execution. It *forgets* some stored
+ * failures, so that their steps run again.
+ */
+import * as Schema from "effect/Schema"
+import { effectPrefixes } from "../../../stm/interop/workflowNames.ts"
+
+/** Names an execution. */
+export const Ref = Schema.Tuple([Schema.String, Schema.String])
+export type Ref = readonly [workflow: string, id: string]
+
+export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0] && a[1] === b[1]
+
+/** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
+export type Outcome =
+  | { readonly value: Schema.Json }
+  | { readonly cause: ReadonlyArray<{ readonly error?: Schema.Json; readonly defect?: Schema.Json }> }
+
+export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
+export type Ending = typeof Ending.Type
+
+/** Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. */
+export type Parents = { readonly all: ReadonlyArray<Ref>; readonly owner?: Ref }
+
+/**
+ * Which journal entries a resume deletes. `forget` has the labels that it deletes by default. `choices` has, for each
+ * step that an operator may name instead, the labels to delete then.
+ */
+export const Repair = Schema.Struct({
+  forget: Schema.Array(Schema.String),
+  choices: Schema.Record(Schema.String, Schema.Array(Schema.String))
+})
+export type Repair = typeof Repair.Type
+
+/** Why an execution has failed and stopped. With `isChosen`, an operator has set `forget`. */
+export type Halt = Repair & {
+  readonly defect: Schema.Json
+  readonly isInCompensation: boolean
+  readonly isChosen?: true
+}
+
+/**
+ * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
+ *
+ * `released`: no coroutine needs the work any more. `stopping`: the work has been told to stop, and its outcome will
+ * still come. `stopped`: no outcome will come.
+ *
+ * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
+ */
+export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
+  | { readonly child: Ref }
+  | { readonly item: readonly [queue: string, id: string] }
+)
+
+/** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
+export type CompensationState = "open" | "owed" | "done"
+
+/** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
+export type Path = ReadonlyArray<string>
+
+/** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
+export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+
+/** The value of each kind of entry. A kind that occurs once has the name "". */
+export interface Values {
+  /** The payload. */
+  readonly start: Schema.Json
+  readonly parents: Parents
+  /**
+   * Set when a parent starts its child again, until the child's next run has cleaned up the journal (`reopen.ts`).
+   * `isUndone` says that the parent has undone the child as a whole.
+   */
+  readonly reopened: { readonly isUndone: boolean; readonly round: number }
+  /**
+   * The *round* of a child's idempotency keys: a number in these keys that grows when its parent starts it again. The
+   * entry with the name "" has the current round. A step that stays in an older round has an entry of its own, whose
+   * name is the step's label without the attempt number.
+   */
+  readonly round: number
+  /** The `Repair` of the function's last failure, if the execution may go on after it. */
+  readonly repair: Repair
+  /**
+   * Only in a child: marks work that a finalizer has asked for. The name is the label of that work. The value is the
+   * label of what the finalizer undoes.
+   */
+  readonly undoing: string
+  readonly step: Outcome
+  /**
+   * Marks a step that has begun, and has no outcome yet. After a crash or a suspension it must run again, unless it has
+   * `lost` a race.
+   */
+  readonly begun: "running" | "waiting" | "lost"
+  /**
+   * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
+   * of a signal, a race, or a step that waits for data.
+   */
+  readonly awaited: null
+  /** What `patched` has answered for the new step of this name. */
+  readonly patch: boolean
+  /** When a durable sleep ends. */
+  readonly clock: number
+  /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
+  readonly signal: Outcome
+  readonly owned: Owned
+  /** A child that this execution has started, but does not own, and so never stops. */
+  readonly detached: Ref
+  /** Its name is the label of what the compensation undoes. */
+  readonly compensation: CompensationState
+  /** How many finalizers the function has added that belong to no step. */
+  readonly finalizers: number
+  /** A part of the history. Its name is its number. */
+  readonly events: ReadonlyArray<HistoryEvent>
+  /** An unsafe interrupt has a second entry, with the name "unsafe". */
+  readonly interrupt: null
+  /** Stored before the first compensation runs. From then on the execution can only end with this failure. */
+  readonly undo: Outcome
+  /** The label of work that should have ended by the time of the entry. */
+  readonly unsettled: string
+  readonly halt: Halt
+}
+
+export type Kind = keyof Values
+export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
+  "start",
+  "parents",
+  "reopened",
+  "round",
+  "repair",
+  "undoing",
+  "step",
+  "begun",
+  "awaited",
+  "patch",
+  "clock",
+  "signal",
+  "owned",
+  "detached",
+  "compensation",
+  "finalizers",
+  "events",
+  "interrupt",
+  "undo",
+  "unsettled",
+  "halt"
+])
+
+export const Entry = Schema.Struct({
+  /** The store's time when the entry was made. */
+  at: Schema.Finite,
+  value: Schema.Json,
+  /** How many milliseconds a step has run before `at`. */
+  took: Schema.optionalKey(Schema.Finite),
+  /** The `Repair` of the failures inside a step or a race that has failed. */
+  repair: Schema.optionalKey(Repair),
+  /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */
+  children: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** Set for a step that began after the function was interrupted, such as one in an `onInterrupt` handler. */
+  unwinds: Schema.optionalKey(Schema.Boolean),
+  /** The label of the work whose compensation has run this step, or the position of a finalizer without one. */
+  undoes: Schema.optionalKey(Schema.String),
+  /**
+   * Set for a signal that each replay sends again. That is a signal that the function sends to its own execution, or
+   * the winner of a race that must be run again, because its sides register compensations or start children.
+   */
+  mustReplay: Schema.optionalKey(Schema.Boolean)
+})
+export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }
+
+export type Key = readonly [workflow: string, id: string, Kind, name: string]
+export type Stored = ReadonlyArray<readonly [Key, Entry]>
+
+/** Names an entry within its journal. */
+export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
+
+/** Stands for the finalizers that belong to no step, in a list of work to undo. */
+export const unnamedFinalizers: string = labelOf("finalizers", "")
+
+export const partsOf = (label: string): readonly [Kind, name: string] => {
+  const space = label.indexOf(" ")
+  // The cast is right, because only `labelOf` makes labels.
+  return [label.slice(0, space) as Kind, label.slice(space + 1)]
+}
+
+/** Returns the label in a part of a path. */
+export const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
+
+/** The prefixes of the names that no user has chosen. */
+export const prefixes = {
+  ...effectPrefixes,
+  child: "child/"
+} as const
+
+/** Whether a label is of something that the execution does itself. A signal from outside is not. */
+export const isWork = (label: string): boolean => {
+  const [kind, name] = partsOf(label)
+  return kind !== "signal" || Object.values(prefixes).some((prefix) => name.startsWith(prefix))
+}
+
+/** The name by which an operator chooses a step, a child or an item, with all its attempts. */
+export const choiceOf = (label: string): string => {
+  const [kind, name] = partsOf(label)
+  return kind === "step"
+    ? name.replace(/\/\d+$/, "")
+    : name.startsWith(prefixes.item)
+      ? name.replace(/-\d+$/, "")
+      : name
+}
+
+/** The name of the signal that has the outcome of a child. */
+export const childSignal = ([workflow, id]: Ref): string => `${prefixes.child}${workflow}/${id}`
+
+/** Whether a step or a signal only reads the time, or waits for it. So there is nothing to undo. */
+export const isTimer = (name: string): boolean => name.startsWith(prefixes.clock) || name.startsWith(prefixes.retry)
+
+export const isFailure = ({ value }: Entry): boolean => typeof value === "object" && value !== null && "cause" in value

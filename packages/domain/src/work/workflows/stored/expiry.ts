@@ -1,0 +1,51 @@
+/** Deletes executions that have ended long enough ago. Every process with workers does it, at slightly different times. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import type * as Scope from "effect/Scope"
+import { encode } from "../../../core/keys/KeyCodec.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { type Executions, now, together } from "./Executions.ts"
+
+/** How many executions are deleted at a time. */
+const pageSize = 100
+
+/** A process waits up to this many milliseconds after an expiry. So deletions share commits, and processes rarely meet. */
+const maxLateMillis = 60_000
+
+const maxSleepMillis = 3_600_000
+
+/** Deletes some of what has expired, also of workflows that no process has any more. Returns when more may expire. */
+export const expireSome = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
+  const { ended } = executions
+  const limit = (yield* now) - keepMillis
+  let sleepMillis = Math.min(keepMillis, maxSleepMillis)
+  for (let next = yield* ended.first(); Option.isSome(next);) {
+    const [workflow, at] = next.value[0]
+    const from = [workflow, 0, ""] as const
+    if (at > limit) sleepMillis = Math.min(sleepMillis, at - limit)
+    else {
+      const keys = yield* ended.keys({ from, until: [workflow, limit + 1, ""], limit: pageSize })
+      yield* Effect.forEach(keys, (key) => Tx.transact(executions.deleteSome(key)), together)
+      if (keys.length === pageSize) return Number.NEGATIVE_INFINITY
+    }
+    next = yield* ended.first({ from: at > limit ? [workflow, Number.MAX_VALUE, ""] : from })
+  }
+  return (yield* now) + sleepMillis + Math.min(keepMillis / 10, maxLateMillis) * (yield* Random.next)
+})
+
+/** Makes the deletion a chore of this process, until `scope` closes. */
+export const startExpiry = Effect.fnUntraced(function* (
+  executions: Executions,
+  keepMillis: number,
+  scope: Scope.Scope
+) {
+  const { engine } = yield* Store
+  // The scope closes before the store does, and a short process does its share only then.
+  const isOver = () => scope.state._tag === "Closed" && !engine.isClosing
+  const step = Effect.suspend(() => (isOver() ? Effect.undefined : expireSome(executions, keepMillis)))
+  const key = encode([null, "executions", engine.uniqueNumber()])
+  engine.dueWork.schedule({ key, store: Store, step }, Number.POSITIVE_INFINITY, yield* Clock.Clock, "ownWrite")
+})

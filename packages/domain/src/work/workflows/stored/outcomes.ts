@@ -1,0 +1,123 @@
+/**
+ * Converts the outcomes of steps and executions to JSON and back. Also decides which failures, such as outages, are not
+ * stored as outcomes, but *stall* the execution: its job is retried.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Predicate from "effect/Predicate"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import { isOutage } from "../../../backend/errors.ts"
+import { StoreError } from "../../../backend/StoreError.ts"
+import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
+import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import type { Outcome } from "./entries.ts"
+
+/** The Schemas of an activity, a `DurableDeferred` or a workflow. */
+export interface Schemas {
+  readonly successSchema: Schema.Constraint
+  readonly errorSchema: Schema.Constraint
+}
+
+interface Codec {
+  readonly encode: (value: unknown) => Effect.Effect<Schema.Json, Schema.SchemaError>
+  readonly decode: (json: unknown) => Effect.Effect<any, Schema.SchemaError>
+}
+
+const codecs = new WeakMap<Schema.Constraint, Codec>()
+
+export const jsonCodec = (schema: Schema.Constraint): Codec => {
+  let codec = codecs.get(schema)
+  if (codec === undefined) {
+    // The cast is right: the types of Effect's engine make each caller provide the services of its Schemas.
+    const given = schema as Schema.Codec<unknown, unknown>
+    // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
+    const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
+    codecs.set(schema, (codec = { encode: Schema.encodeUnknownEffect(json), decode: Schema.decodeUnknownEffect(json) }))
+  }
+  return codec
+}
+
+export const defects: Codec = jsonCodec(Schema.Defect())
+
+const encodeDefect = (defect: unknown) => Effect.map(Effect.orDie(defects.encode(defect)), (json) => ({ defect: json }))
+
+/** An error that does not fit its Schema is stored as a defect. Dies if a value does not fit. */
+export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
+  if (Exit.isSuccess(exit))
+    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (value) => ({ value }))
+  const reasons = Effect.forEach(exit.cause.reasons, (reason): Effect.Effect<{}> => {
+    if (reason._tag !== "Fail") return reason._tag === "Die" ? encodeDefect(reason.defect) : Effect.succeed({})
+    return Effect.matchEffect(jsonCodec(schemas.errorSchema).encode(reason.error), {
+      onSuccess: (error) => Effect.succeed({ error }),
+      onFailure: () => encodeDefect(reason.error)
+    })
+  })
+  return Effect.map(reasons, (cause) => ({ cause }))
+}
+
+/**
+ * The errors and defects that were decoded from stored outcomes. Such an error may look like an outage, for example if
+ * another process has sent a `StoreError` as a signal. It must not stall the execution, because each replay would read
+ * it again, and the stall would never end.
+ */
+const storedErrors = sharedByCopies("storedErrors", () => new WeakSet<object>())
+
+const decodeError = (codec: Codec, json: unknown) =>
+  Effect.tap(codec.decode(json), (error) => Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error)))
+
+export const decodeExit = (
+  schemas: Schemas,
+  json: Schema.Json
+): Effect.Effect<Exit.Exit<any, any>, Schema.SchemaError> => {
+  // The cast is right, because only `encodeExit` makes what is stored as an outcome.
+  const outcome = json as Outcome
+  if ("value" in outcome) return Effect.map(jsonCodec(schemas.successSchema).decode(outcome.value), Exit.succeed)
+  const reasons = Effect.forEach(outcome.cause, (reason): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {
+    if ("error" in reason)
+      return Effect.map(decodeError(jsonCodec(schemas.errorSchema), reason.error), Cause.makeFailReason)
+    if ("defect" in reason) return Effect.map(decodeError(defects, reason.defect), Cause.makeDieReason)
+    return Effect.succeed(Cause.makeInterruptReason())
+  })
+  return Effect.map(reasons, (all) => Exit.failCause(Cause.fromReasons(all)))
+}
+
+/** The reasons of a `StoreError` that follow from what the step itself has asked for. */
+const ownFaults = ["InvalidInput", "NotUnique", "LimitExceeded"]
+
+/** Whether an error says nothing of the step, so that the step must run again. */
+const isForeign = (error: unknown): boolean => {
+  const causes: ReadonlyArray<object> = causesOf(error)
+  if (causes.some((cause) => storedErrors.has(cause))) return false
+  const ofStore = causes.find(StoreError.is)
+  return ofStore === undefined ? isSqlOutage(error) : !ownFaults.includes(ofStore.reason._tag)
+}
+
+/**
+ * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
+ * read the data. It does not matter whether the error has become a defect, or the `cause` of another error.
+ *
+ * A refusal by the user's SQL database, such as a wrong login or a statement timeout, may last for ever. So it does not
+ * stall an execution that is being interrupted (`mustEnd`), and counts as an ordinary failure there.
+ */
+export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
+  cause.reasons.some((reason) => {
+    const error = reason._tag === "Die" ? reason.defect : reason._tag === "Fail" ? reason.error : undefined
+    return isForeign(error) && !(mustEnd && isSqlRefusal(error))
+  })
+
+/** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */
+export const forever = <R>(self: Effect.Effect<unknown, StoreError, R>): Effect.Effect<void, never, R | Store> =>
+  Effect.flatMap(Store, ({ engine }) => {
+    const log = (error: StoreError) =>
+      engine.isClosing
+        ? Effect.void
+        : Effect.logError(`Workflows can't use the store, and try again in 10 seconds. ${error.message}`)
+    const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
+    return Effect.ignore(
+      Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), while: () => !engine.isClosing })
+    )
+  })

@@ -1,5 +1,0 @@
-/** Runs the collection suite on the store in memory. */
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import * as CollectionSuite from "../../testing/CollectionSuite.ts"
-
-CollectionSuite.suite("in memory", { layer: () => MemoryBackend.layer() })

@@ -1,0 +1,212 @@
+/** Builds of indexes in several processes, beside requests with time limits, kills and pauses. Time is simulated. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
+import type { Backend } from "../../../src/backend/Backend.ts"
+import { limitExceeded } from "../../../src/backend/errors.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import { maxBuildItems } from "../../../src/data/collections/map/indexEntries.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import * as FarStore from "../../support/FarStore.ts"
+import * as Prng from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { Situations } from "../../support/Situations.ts"
+import { until } from "../../support/until.ts"
+
+const options = { key: Schema.Int, value: Schema.Int }
+const plain = DMap.make("numbers", options)
+
+const inSim = <A, E>(test: Effect.Effect<A, E, any>, seed = 1) =>
+  new Sim({ seed }).run(test.pipe(Effect.scoped, Effect.orDie, Effect.provide(Logger.layer([]))) as Effect.Effect<A>)
+
+/** Starts a process. While it `isStopped`, its calls don't reach the store. `seen` has the values that its `of` has got. */
+const startProcess = Effect.fnUntraced(function* (server: Backend["Service"]) {
+  const state = { isStopped: false, seen: new Set<number>() }
+  const there: Effect.Effect<void> = Effect.suspend(() =>
+    state.isStopped ? Effect.andThen(Effect.sleep(10), there) : Effect.sleep(1)
+  )
+  const { run } = yield* FarStore.openProcess(FarStore.remote(server, { there }))
+  yield* Effect.addFinalizer(() => Effect.sync(() => (state.isStopped = false)))
+  const of = (n: number) => {
+    state.seen.add(n)
+    return [n]
+  }
+  const same = { key: Schema.Int, of, unique: true } as const
+  const rest = { key: Schema.Int, of: (n: number) => [n % 5] }
+  const first = DMap.indexed("numbers", { ...options, indexes: { same } })
+  const second = DMap.indexed("numbers", { ...options, indexes: { same, rest }, totals: { rests: rest } })
+  return Object.assign(state, { run, first, second })
+})
+
+type Process = Effect.Success<ReturnType<typeof startProcess>>
+
+const fill = Effect.fnUntraced(function* (count: number, offset = 0) {
+  for (let from = 0; from < count; from += 50)
+    yield* plain.setMany(Array.from({ length: 50 }, (_, i) => [from + i, offset + from + i] as const))
+})
+
+const count = 4_000
+
+const filledStore = Effect.gen(function* () {
+  const server = MemoryBackend.make()
+  yield* (yield* FarStore.openProcess(server)).run(fill(count))
+  return server
+})
+
+const eachMillisecond = { pause: Effect.sleep(1), maxPauses: 2_000 }
+
+/** Sends sign-ups with a time limit until one succeeds. Returns how long that took, in milliseconds. */
+const timeToServe = Effect.fnUntraced(function* ({ first, run }: Process, limit: number) {
+  const began = yield* Clock.currentTimeMillis
+  const signUp = run(Effect.isSuccess(Effect.timeout(Tx.transact(first.set(-1, -1)), limit)))
+  yield* until(signUp, (hasSucceeded) => hasSucceeded, eachMillisecond)
+  return (yield* Clock.currentTimeMillis) - began
+})
+
+it("requests with a short limit succeed within the time of two builds", async () => {
+  const withLimit = (limit: number) =>
+    inSim(Effect.flatMap(Effect.flatMap(filledStore, startProcess), (process) => timeToServe(process, limit)))
+  const build = await withLimit(Infinity)
+  // The second limit is even shorter than the opening of the map.
+  for (const limit of [build / 3, 20]) expect(await withLimit(limit)).toBeLessThan(2 * build)
+})
+
+it("one process builds, and another one goes on where it has died", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = yield* filledStore
+      const [builder, other] = [yield* startProcess(server), yield* startProcess(server)]
+      yield* builder.run(builder.first.size)
+      yield* until(() => builder.seen.has(700), eachMillisecond)
+      yield* Effect.forkScoped(
+        other.run(Effect.provide(Effect.void, Migrations.layerCheck([other.first], { maxIndexEntries: 0 })))
+      )
+      yield* until(() => builder.seen.has(3_000), eachMillisecond)
+      builder.isStopped = true
+      expect(yield* other.run(DMap.storedIndexes(plain))).toMatchObject([{ state: "building", indexed: 2_000 }])
+      yield* Effect.sleep(500)
+      expect(other.seen.size).toBe(maxBuildItems)
+      expect(yield* timeToServe(other, 30)).toBeLessThan(1_000)
+      expect([other.seen.has(1_999), other.seen.has(2_000)]).toEqual([false, true])
+      expect(yield* other.run(other.first.by.same.count())).toBe(count + 1)
+    })
+  ))
+
+it("processes that end after one request complete a build", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = yield* filledStore
+      const shortLife = Effect.flatMap(startProcess(server), ({ first, run }) =>
+        run(Effect.andThen(first.get(1), DMap.storedIndexes(first)))
+      )
+      yield* until(Effect.scoped(shortLife), ([index]) => index!.state === "ready", { maxPauses: count / 500 })
+    })
+  ))
+
+it("a process that ends with the lease keeps no short-lived process from making progress", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = yield* filledStore
+      const builder = yield* startProcess(server)
+      yield* builder.run(builder.first.size)
+      yield* until(() => builder.seen.has(700), eachMillisecond)
+      builder.isStopped = true
+      const { first, run } = yield* startProcess(server)
+      yield* run(first.get(1))
+      expect(yield* run(DMap.storedIndexes(first))).toMatchObject([{ indexed: 2 * maxBuildItems }])
+    })
+  ))
+
+const disturbances = ["kill", "pause", "clear"] as const
+const situations = new Situations([...disturbances, "short page", "short step", "builds at two positions"])
+
+/** Makes a store that may refuse the usual pages and steps of a build as too large. */
+const withSmallLimits = (random: Prng.Prng) => {
+  const [maxItems, maxWrites] = [260 + random.below(300), 300 + random.below(400)]
+  const memory = MemoryBackend.make()
+  const refuse = (situation: "short page" | "short step", limit: string) => {
+    situations.note(situation)
+    return Effect.fail(limitExceeded("Too large", { limit, max: 0, actual: 1 }))
+  }
+  const server: Backend["Service"] = {
+    ...memory,
+    read: (request) =>
+      Effect.tap(memory.read(request), ({ ranges }) =>
+        ranges.some((entries, i) => entries.length > maxItems && request.ranges[i]!.limit! <= maxBuildItems)
+          ? refuse("short page", "answerBytes")
+          : Effect.void
+      ),
+    commit: (requests) =>
+      requests.some(({ writes }) => writes.length > maxWrites)
+        ? refuse("short step", "requestWrites")
+        : memory.commit(requests)
+  }
+  return { memory, server }
+}
+
+/** One process begins to build an index, and is disturbed. A second one has that index, and two more. */
+const history = Effect.fnUntraced(function* (seed: number) {
+  const random = Prng.make(seed)
+  const { memory, server } = withSmallLimits(random)
+  const direct = yield* FarStore.openProcess(memory)
+  const size = 1_200
+  yield* direct.run(fill(size))
+  const [early, late] = [yield* startProcess(server), yield* startProcess(server)]
+  let next = 100_000
+  const write = Effect.suspend(() => {
+    const key = random.below(size)
+    return random.chance(0.3) ? Effect.asVoid(plain.remove(key)) : plain.set(key, next++)
+  })
+  yield* Effect.forkScoped(direct.run(Effect.repeat(Effect.delay(write, 10), { times: 50 })))
+  yield* early.run(early.first.size)
+  yield* until(() => early.seen.size > 900, eachMillisecond)
+  early.isStopped = true
+  const disturbance = disturbances[seed % disturbances.length]!
+  situations.note(disturbance)
+  if (disturbance === "clear") yield* direct.run(Effect.andThen(plain.clear, fill(size, 10_000)))
+  else yield* Effect.sleep(random.pick([0, 1_100, 1_100]))
+  const [ahead] = yield* direct.run(DMap.storedIndexes(plain))
+  const { second } = late
+  yield* late.run(second.size)
+  situations.note("builds at two positions", ahead!.indexed! > 0 && late.seen.size > 0)
+  early.isStopped = disturbance === "kill"
+  const request = Effect.all([second.set(-1, 5_000), second.by.rest.keys({ limit: 1 }), second.totals.rests.get(0)])
+  yield* until(late.run(Effect.isSuccess(Effect.timeout(request, 60))), (isServed) => isServed, {
+    ...eachMillisecond,
+    maxPauses: 50
+  })
+  const reads = Effect.all([plain.entries(), second.by.same.keys(), second.by.rest.count(), second.totals.rests.get(0)])
+  const [entries, byValue, rests, total] = yield* late.run(Tx.transact(reads))
+  expect(byValue).toEqual(entries.toSorted(([, a], [, b]) => a - b).map(([key]) => key))
+  expect([rests, total.count]).toEqual([entries.length, entries.filter(([, n]) => n % 5 === 0).length])
+})
+
+it("two builds in a store with small limits end, and equal the data", async () => {
+  const first = Prng.chooseSeed()
+  for (let seed = first; seed < first + (isFullScale ? 300 : 6); seed++) {
+    await inSim(history(seed), seed).catch((cause) => {
+      throw new Error(`Replay: WEFT_SEED=${seed}`, { cause })
+    })
+  }
+  situations.assertAllReached()
+})
+
+it("a burst of first requests opens the indexes once", () =>
+  inSim(
+    Effect.gen(function* () {
+      const { run } = yield* Effect.flatMap(filledStore, startProcess)
+      let calls = 0
+      const of = (n: number) => {
+        calls++
+        return [n]
+      }
+      const map = DMap.indexed("numbers", { ...options, indexes: { same: { key: Schema.Int, of } } })
+      yield* run(Effect.replicateEffect(map.get(1), 20, { concurrency: "unbounded" }))
+      expect(calls).toBeLessThan(2 * maxBuildItems)
+    })
+  ))

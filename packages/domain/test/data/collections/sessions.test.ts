@@ -1,0 +1,403 @@
+/**
+ * Sessions and acknowledged takes in simulated time. Several engines on one store stand for several processes. A
+ * process "dies" when its fibers stop and nothing is closed.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Scope from "effect/Scope"
+import { TestClock } from "effect/testing"
+import { describe, expect, it } from "vitest"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import { make as storeError, Unavailable } from "../../../src/backend/StoreError.ts"
+import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
+import * as Version from "../../../src/core/commits/Version.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { HeartbeatObserver } from "../../../src/core/sessions/HeartbeatObserver.ts"
+import * as Cells from "../../../src/core/sessions/SessionCells.ts"
+import * as DJobs from "../../../src/work/jobs/DJobs.ts"
+import * as Sessions from "../../../src/data/sessions/Sessions.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+
+const queue = DQueue.make("jobs", { value: Schema.String, maxDeliveries: 3, redeliverAfter: 0 })
+
+/** Done at the end of each test, so that frozen processes can be closed. */
+let thaw: Deferred.Deferred<void> = Deferred.makeUnsafe()
+
+/** A store that can be partitioned and frozen per process. */
+const world = () => {
+  const backend = MemoryBackend.make()
+  const count = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) }).length
+  const process = () => {
+    const state = { down: false, frozen: false }
+    const guarded = <A, E>(effect: Effect.Effect<A, E>) =>
+      Effect.suspend(() => {
+        if (state.frozen) return Effect.andThen(Deferred.await(thaw), effect)
+        return state.down ? Effect.fail(storeError(new Unavailable({ message: "partitioned" })) as E) : effect
+      })
+    const layer = Layer.sync(Backend, () =>
+      Backend.of({
+        ...backend,
+        sync: undefined,
+        read: (request) => guarded(backend.read(request)),
+        commit: (requests) => guarded(backend.commit(requests))
+      })
+    )
+    return { state, layer: Store.layer(layer) }
+  }
+  return {
+    backend,
+    process,
+    sessions: () => count(Cells.prefixes.exists),
+    cleanups: () => count(Cells.prefixes.cleanup)
+  }
+}
+
+const virtual = <A, E>(effect: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
+  Effect.runPromise(
+    Effect.suspend(() => {
+      thaw = Deferred.makeUnsafe()
+      return effect
+    }).pipe(
+      Effect.ensuring(Effect.suspend(() => Deferred.succeed(thaw, undefined))),
+      Effect.scoped,
+      Effect.provide(TestClock.layer())
+    )
+  )
+
+/** A process with its own engine; `run` runs effects in it, `stop` closes it in good order. */
+const start = (layer: Layer.Layer<Store>) =>
+  Effect.gen(function* () {
+    const scope = yield* Scope.fork(yield* Effect.scope)
+    const context = yield* Layer.buildWithScope(Layer.fresh(layer), scope)
+    return {
+      run: <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.provideContext(effect, context),
+      stop: Scope.close(scope, Exit.void)
+    }
+  })
+
+const settle = (times = 40) => Effect.repeat(Effect.yieldNow, { times })
+const pass = (millis: number, step = 500) =>
+  Effect.gen(function* () {
+    for (let t = 0; t < millis; t += step) {
+      yield* TestClock.adjust(step)
+      yield* settle()
+    }
+  })
+
+describe("observation", () => {
+  const observe = () => {
+    const observation = new HeartbeatObserver(1000)
+    return (at: number, heartbeats: Record<string, number>, epoch = 0) =>
+      observation.observe(at, Version.make(epoch, 1), Object.entries(heartbeats)).map(([sid]) => sid)
+  }
+
+  it("finds a session that sent no heartbeat for a lease, and not earlier", () => {
+    const read = observe()
+    expect(read(0, { a: 0, b: 0 })).toEqual([])
+    expect(read(400, { a: 0, b: 1 })).toEqual([])
+    expect(read(800, { a: 0, b: 1 })).toEqual([])
+    expect(read(999, { a: 0, b: 1 })).toEqual([])
+    expect(read(1000, { a: 0, b: 2 })).toEqual(["a"])
+    expect(read(1400, { b: 2, a: 1 })).toEqual([])
+  })
+
+  it("does not count the time in which the store did not answer", () => {
+    const observation = new HeartbeatObserver(1000)
+    const read = (at: number) => observation.observe(at, Version.make(0, 1), [["a", 0]]).length
+    expect(read(0)).toBe(0)
+    expect(read(400)).toBe(0)
+    observation.readFailed()
+    expect(read(60_000)).toBe(0)
+    expect(read(60_300)).toBe(0)
+    expect(read(60_600)).toBe(1)
+  })
+
+  it("starts again after a loss of the store, and does not count its own pauses", () => {
+    const read = observe()
+    expect(read(0, { a: 0 })).toEqual([])
+    expect(read(500, { a: 0 })).toEqual([])
+    expect(read(999, { a: 0 }, 1)).toEqual([])
+    expect(read(1100, { a: 0 }, 1)).toEqual([])
+    // A stretch of an hour counts for half a lease.
+    expect(read(3_600_000, { a: 0 }, 1)).toEqual([])
+    expect(read(3_600_400, { a: 0 }, 1)).toEqual(["a"])
+  })
+})
+
+describe("sessions", () => {
+  it("live as long as they send heartbeats, and leave nothing behind when closed", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
+        const session = yield* a.run(Sessions.current(Store))
+        yield* b.run(Sessions.current(Store))
+        expect(yield* a.run(Sessions.current(Store))).toBe(session)
+        yield* pass(60_000)
+        expect(session.isLost()).toBe(false)
+        expect(w.sessions()).toBe(2)
+        yield* a.stop
+        expect(session.isLost()).toBe(true)
+        expect(w.sessions()).toBe(1)
+        yield* b.stop
+        expect(w.sessions()).toBe(0)
+      })
+    ))
+
+  it("of a silent process are removed by others, and it is notified", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const silent = w.process()
+        const [a, b] = [yield* start(silent.layer), yield* start(w.process().layer)]
+        const session = yield* a.run(Sessions.current(Store))
+        yield* b.run(Sessions.current(Store))
+        const held = yield* Effect.forkChild(Effect.result(session.guard(Effect.never)))
+        yield* pass(5_000)
+        silent.state.frozen = true
+        yield* pass(8_000)
+        expect(w.sessions()).toBe(2)
+        yield* pass(7_000)
+        expect(w.sessions()).toBe(1)
+        // The holder has stopped by its own clock too: what ran under the session is interrupted with the reason.
+        expect(session.isLost()).toBe(true)
+        const result = yield* Fiber.join(held)
+        expect(result._tag === "Failure" && result.failure._tag).toBe("SessionLost")
+        silent.state.frozen = false
+        yield* Deferred.succeed(thaw, undefined)
+        // Its next use opens another one.
+        const again = yield* a.run(Sessions.current(Store))
+        expect(again.id).not.toBe(session.id)
+      })
+    ))
+
+  it("survive an outage of the store that is longer than a lease", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const processes = [w.process(), w.process()]
+        const running = [yield* start(processes[0]!.layer), yield* start(processes[1]!.layer)]
+        for (const each of running) yield* each.run(Sessions.make())
+        yield* pass(5_000)
+        for (const { state } of processes) state.down = true
+        yield* pass(30_000)
+        for (const { state } of processes) state.down = false
+        yield* pass(4_000)
+        // Their holders gave up by their own clocks, so they end; but not within a lease of the recovery.
+        expect(w.sessions()).toBe(2)
+      })
+    ))
+
+  it("can commit nothing after they were removed, however long the pause", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
+        const session = yield* a.run(Sessions.current(Store))
+        expect(yield* b.run(Sessions.remove(Store, session.id, 99))).toBe(false)
+        expect(w.sessions()).toBe(1)
+        expect(yield* b.run(Sessions.remove(Store, session.id, 0))).toBe(true)
+        // It does not know yet, and takes all the same: the transaction sees that the session is gone and opens another.
+        expect(session.isLost()).toBe(false)
+        yield* b.run(queue.offer("x"))
+        const delivery = yield* a.run(Effect.scoped(queue.takeLeased))
+        expect(delivery.value).toBe("x")
+        expect(session.isLost()).toBe(true)
+      })
+    ))
+})
+
+describe("acknowledged takes", () => {
+  it("acknowledge on success, and return the item to its old position on failure or interruption", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const p = yield* start(w.process().layer)
+        yield* p.run(queue.offerAll(["a", "b", "c"]))
+        expect(yield* p.run(queue.process((value) => Effect.succeed(`${value}!`)))).toBe("a!")
+        const failed = yield* p.run(Effect.result(queue.process((value) => Effect.fail(value))))
+        expect(failed._tag === "Failure" && failed.failure).toBe("b")
+        expect(yield* p.run(queue.values())).toEqual(["b", "c"])
+        const started = yield* Deferred.make<number>()
+        const fiber = yield* Effect.forkChild(
+          p.run(
+            queue.process((_, { deliveries }) => Effect.andThen(Deferred.succeed(started, deliveries), Effect.never))
+          )
+        )
+        expect(yield* Deferred.await(started)).toBe(2)
+        expect(yield* p.run(queue.values())).toEqual(["c"])
+        yield* Fiber.interrupt(fiber)
+        expect(yield* p.run(queue.values())).toEqual(["b", "c"])
+        expect(w.cleanups()).toBe(0)
+      })
+    ))
+
+  it("return their items if their process dies, until these are dead letters", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const witness = yield* start(w.process().layer)
+        yield* witness.run(Sessions.current(Store))
+        yield* witness.run(queue.offerAll(["poison", "good"]))
+        for (let i = 1; i <= 3; i++) {
+          const dying = w.process()
+          const p = yield* start(dying.layer)
+          const seen = yield* Deferred.make<number>()
+          yield* Effect.forkChild(
+            p.run(
+              queue.process((_, { deliveries }) => Effect.andThen(Deferred.succeed(seen, deliveries), Effect.never))
+            )
+          )
+          expect(yield* Deferred.await(seen)).toBe(i)
+          dying.state.frozen = true
+          yield* pass(20_000)
+          expect(yield* witness.run(queue.values())).toEqual(i < 3 ? ["poison", "good"] : ["good"])
+        }
+        const [dead] = yield* witness.run(queue.deadLetters())
+        expect(dead).toMatchObject({ value: Option.some("poison"), deliveries: 3 })
+        expect(dead!.failure).toContain("sent no heartbeat")
+        expect(yield* witness.run(queue.size)).toBe(1)
+        expect(yield* witness.run(queue.retryDeadLetters())).toBe(1)
+        expect(yield* witness.run(queue.values())).toEqual(["poison", "good"])
+        expect(yield* witness.run(queue.process((_, { deliveries }) => Effect.succeed(deliveries)))).toBe(1)
+        expect(w.cleanups()).toBe(0)
+      })
+    ))
+
+  it.each([
+    { take: queue.process((value, { deliveries }) => Effect.succeed(`${value} ${deliveries}`)), taken: "x 2" },
+    // A program that only takes has no session.
+    { take: queue.take, taken: "x" }
+  ])("wake a waiting taker when an item comes back", ({ take, taken }) =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const dying = w.process()
+        const [a, b] = [yield* start(dying.layer), yield* start(w.process().layer)]
+        yield* b.run(queue.offer("x"))
+        yield* Effect.forkChild(a.run(queue.process(() => Effect.never)))
+        yield* settle()
+        const taker = yield* Effect.forkChild(b.run(take))
+        yield* pass(2_000)
+        expect(taker.pollUnsafe()).toBeUndefined()
+        dying.state.frozen = true
+        yield* pass(20_000)
+        expect(taker.pollUnsafe()).toBeDefined()
+        expect(yield* Fiber.join(taker)).toBe(taken)
+      })
+    )
+  )
+
+  it("are ignored if they are acknowledged after the end of the session", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
+        yield* b.run(queue.offerAll(["x", "y"]))
+        const go = yield* Deferred.make<void>()
+        const warnings: Array<string> = []
+        const logger = Logger.make(({ message }) => void warnings.push(String(message)))
+        const fiber = yield* Effect.forkChild(
+          a.run(
+            queue
+              .process((value) => (value === "x" ? Effect.as(Deferred.await(go), value) : Effect.succeed(value)))
+              .pipe(Effect.provide(Logger.layer([logger])))
+          )
+        )
+        yield* settle()
+        const { id } = yield* a.run(Sessions.current(Store))
+        expect(yield* b.run(Sessions.remove(Store, id, 0))).toBe(true)
+        expect(yield* b.run(queue.take)).toBe("x")
+        yield* Deferred.succeed(go, undefined)
+        // The late acknowledgement is refused, and the worker takes the next one.
+        expect(yield* Fiber.join(fiber)).toBe("y")
+        expect(yield* b.run(queue.isEmpty)).toBe(true)
+        expect(warnings).toHaveLength(1)
+        expect(warnings[0]).toContain('Queue "jobs": the handler of item')
+        expect(warnings[0]).toContain("lost its lease of 10000 ms")
+      })
+    ))
+
+  it("are acknowledged later if the store does not answer at first", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const { layer, state } = w.process()
+        const p = yield* start(layer)
+        const partition = Effect.sync(() => (state.down = true))
+        for (const takeAndPartition of [
+          queue.process(() => partition),
+          Effect.scoped(Effect.andThen(queue.takeLeased, partition))
+        ]) {
+          yield* p.run(queue.offer("x"))
+          const taker = yield* Effect.forkChild(p.run(takeAndPartition))
+          yield* pass(1_000)
+          expect([w.cleanups(), taker.pollUnsafe()]).toEqual([1, undefined])
+          state.down = false
+          yield* pass(2_000)
+          yield* Fiber.join(taker)
+          expect(w.cleanups()).toBe(0)
+          expect(yield* p.run(queue.isEmpty)).toBe(true)
+        }
+      })
+    ))
+
+  it("are jobs, too: another process runs them, and a late completion counts for nothing", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
+        const jobs = DJobs.make("work", { value: Schema.String })
+        yield* b.run(jobs.add("x"))
+        const go = yield* Deferred.make<void>()
+        const late = yield* Effect.forkChild(
+          Effect.flip(a.run(jobs.process((_, run) => Effect.andThen(Deferred.await(go), run.complete()))))
+        )
+        yield* settle()
+        const { id } = yield* a.run(Sessions.current(Store))
+        expect(yield* b.run(Sessions.remove(Store, id, 0))).toBe(true)
+        const attempt = b.run(jobs.process((_, { attempts }) => Effect.as(Deferred.succeed(go, undefined), attempts)))
+        expect(yield* attempt).toBe(2)
+        expect(yield* Fiber.join(late)).toMatchObject({ _tag: "JobLost", id: expect.any(String) })
+        expect(yield* b.run(jobs.counts)).toMatchObject({ waiting: 0, active: 0, dead: 0 })
+        expect(w.cleanups()).toBe(1)
+      })
+    ))
+
+  it("count towards the capacity of a queue until they are acknowledged", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const p = yield* start(w.process().layer)
+        const bounded = DQueue.make("bounded", { value: Schema.Number, capacity: 2 })
+        yield* p.run(bounded.offerAll([1, 2]))
+        yield* p.run(
+          bounded.process(() =>
+            Effect.sync(() => undefined).pipe(
+              Effect.andThen(p.run(bounded.offerIfRoom(3))),
+              Effect.map((accepted) => expect(accepted).toBe(false))
+            )
+          )
+        )
+        expect(yield* p.run(bounded.offerIfRoom(3))).toBe(true)
+        expect(yield* p.run(bounded.offerIfRoom(4))).toBe(false)
+      })
+    ))
+
+  it("are rejected inside a transaction", () =>
+    virtual(
+      Effect.gen(function* () {
+        const p = yield* start(world().process().layer)
+        const exit = yield* Effect.exit(p.run(Tx.transact(queue.process(() => Effect.void))))
+        expect(String(exit)).toContain("can't run inside a transaction")
+      })
+    ))
+})

@@ -1,0 +1,77 @@
+/** Runs the coordination suite on the store in memory, with and without its synchronous methods. */
+import { assert, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Layer } from "effect"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as Coordination from "../../../src/data/coordination/Coordination.ts"
+import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as CoordinationSuite from "../../support/CoordinationSuite.ts"
+import { provideCoordinationStore } from "../../support/internal/provideStore.ts"
+import { StoreCalls } from "../../support/internal/StoreCalls.ts"
+
+const calls = new StoreCalls()
+const asynchronous = () =>
+  Layer.sync(Backend, () => {
+    const { sync: _, ...rest } = MemoryBackend.make()
+    return Backend.of(rest)
+  })
+
+for (const [name, backend, settle] of [
+  ["the store in memory", MemoryBackend.layer, undefined],
+  ["a store that answers later", () => calls.counted(asynchronous()), calls.settle]
+] as const) {
+  CoordinationSuite.suite(`coordination in ${name}`, {
+    settle,
+    // A store of its own each time.
+    coordination: () =>
+      Effect.suspend(() =>
+        provideCoordinationStore(Coordination.make(), Store.layer(backend() as Layer.Layer<Backend>))
+      )
+  })
+}
+
+for (const isSync of [true, false]) {
+  CoordinationSuite.deadSessionSuite(
+    `coordination, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`,
+    {
+      processes: Effect.suspend(() => {
+        const { sync, ...rest } = MemoryBackend.make()
+        const layer = () =>
+          Store.layer(Layer.sync(Backend, () => Backend.of(isSync && sync !== undefined ? { ...rest, sync } : rest)))
+        return Effect.all([Layer.build(layer()), Layer.build(layer())])
+      })
+    }
+  )
+}
+
+it.live("a party that is interrupted while its arrival commits leaves nothing, even if the others pass then", () => {
+  const { sync: _, ...memory } = MemoryBackend.make()
+  const hasArrived = Deferred.makeUnsafe<void>()
+  const answer = Deferred.makeUnsafe<void>()
+  const arrives = ({ writes }: CommitRequest) =>
+    writes.some((write) => write._tag === "Append" && write.prefix.includes("barrier"))
+  const slow = Backend.of({
+    ...memory,
+    commit: (requests) =>
+      Effect.tap(memory.commit(requests), () =>
+        requests.some(arrives)
+          ? Effect.andThen(Deferred.succeed(hasArrived, undefined), Deferred.await(answer))
+          : Effect.void
+      )
+  })
+  const process = (backend: Backend["Service"]) => Layer.build(Store.layer(Layer.succeed(Backend, backend)))
+  return Effect.gen(function* () {
+    const [a, b] = [yield* process(slow), yield* process(Backend.of(memory))]
+    const both = Coordination.barrier("b", { parties: 2 })
+    const party = yield* Effect.forkChild(Effect.provideContext(both.await, a))
+    yield* Deferred.await(hasArrived)
+    const interruption = yield* Effect.forkChild(Fiber.interrupt(party), { startImmediately: true })
+    yield* Effect.provideContext(both.await, b)
+    yield* Deferred.succeed(answer, undefined)
+    yield* Fiber.join(interruption)
+    const { ranges } = yield* memory.read({ keys: [], ranges: [{ start: "", end: "\uffff" }] })
+    // Only the number of generations is left, and the reminder to remove it.
+    assert.strictEqual(ranges[0]!.filter(({ key }) => key.includes("barrier")).length, 2)
+  })
+})

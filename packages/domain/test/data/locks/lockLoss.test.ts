@@ -1,0 +1,40 @@
+/** Locks in the store in memory when the session of their holder is removed. */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as DRef from "../../../src/data/collections/DRef.ts"
+import * as Lock from "../../../src/data/locks/Lock.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as LockSuite from "../../support/LockSuite.ts"
+
+const tree = Lock.make("desk")
+const value = DRef.make("value", { value: Schema.Int, initial: 0 })
+
+for (const isSync of [true, false]) {
+  LockSuite.deadSessionSuite(
+    `a holder that was taken for dead, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`,
+    {
+      processes: Effect.suspend(() => {
+        const { sync, ...rest } = MemoryBackend.make()
+        const backend = () =>
+          Layer.sync(Backend, () => Backend.of(isSync && sync !== undefined ? { ...rest, sync } : rest))
+        return Effect.all([Layer.build(Store.layer(backend())), Layer.build(Store.layer(backend()))])
+      })
+    }
+  )
+}
+
+describe("a transaction under a lock that was released", () => {
+  it.live("is a named defect", () =>
+    Effect.gen(function* () {
+      const late = yield* Deferred.make<void>()
+      const fiber = yield* tree
+        .write("/a")
+        .withLock(Effect.forkDetach(Effect.exit(Effect.andThen(Deferred.await(late), value.set(5)))))
+      yield* Deferred.succeed(late, undefined)
+      assert.include(String(yield* Fiber.join(fiber)), "already released")
+      assert.strictEqual(yield* value.get, 0)
+    }).pipe(Effect.provide(Store.layer(MemoryBackend.layer())))
+  )
+})

@@ -1,0 +1,221 @@
+/**
+ * Flaws of lock designs that model checking found, as far as the models (`LockModels.simulation.test.ts`) don't cover them.
+ * docs/internals/LOCKS.md explains them by number.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import { assert, describe, it } from "vitest"
+import type { Key } from "../../../src/core/keys/Key.ts"
+import { stampBytes } from "../../../src/core/keys/KeyCodec.ts"
+import * as Cells from "../../../src/core/locks/LockCells.ts"
+import * as Rules from "../../../src/core/locks/LockRules.ts"
+import type { TicketsAhead } from "../../../src/core/locks/TicketsAhead.ts"
+import { HeartbeatObserver } from "../../../src/core/sessions/HeartbeatObserver.ts"
+import * as SessionCells from "../../../src/core/sessions/SessionCells.ts"
+import { cycleThrough } from "../../../src/data/locks/internal/lockCycles.ts"
+import * as lockOps from "../../../src/data/locks/internal/lockOps.ts"
+import * as Lock from "../../../src/data/locks/Lock.ts"
+import { chain } from "../../../src/data/locks/LockTree.ts"
+import * as sessionOps from "../../../src/data/sessions/sessionOps.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import type { TxView } from "../../../src/stm/kernel/TxView.ts"
+import {
+  keysRead,
+  markStale,
+  applyRequest,
+  ModelStore,
+  type Pending,
+  runOperation
+} from "../../support/internal/ModelStore.ts"
+
+const tree = Cells.treePrefix("t")
+
+const sessionOf = (sid: string) => ({ id: sid, existsKey: SessionCells.existsKey(sid) })
+
+/** A store with what clients do to it, one after the other. */
+class Town {
+  store = new ModelStore()
+  private readonly waiting = new Map<Key, { readonly watch: Pending; readonly ahead: TicketsAhead }>()
+  /** The records of the requests whose waits a commit has ended. */
+  readonly woken: Array<Key> = []
+
+  commit<A>(operation: (tx: TxView) => A): { readonly value: A; readonly version: number } {
+    const { request, value } = runOperation(this.store, operation)
+    const { changes, store, version } = applyRequest(this.store, { request, isStale: false })!
+    this.store = store
+    for (const [recordKey, { ahead, watch }] of this.waiting) {
+      const keys = keysRead(watch, changes)
+      if (keys.length === 0 || ahead.strikeOff(keys) === "waits") continue
+      this.woken.push(recordKey)
+      this.waiting.delete(recordKey)
+    }
+    return { value: value as A, version }
+  }
+
+  /** A request; its record's key. */
+  ask(
+    sid: string,
+    claims: { readonly read?: ReadonlyArray<string>; readonly write?: ReadonlyArray<string> },
+    more = {}
+  ): Key {
+    if (this.store.cell(SessionCells.existsKey(sid)) === undefined) this.commit((tx) => sessionOps.open(tx, sid))
+    const nodes = Rules.expand((claims.read ?? []).map(chain), (claims.write ?? []).map(chain))
+    const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: sid, nonce: "", ...more } as const
+    const { value, version } = this.commit((tx) => lockOps.append(tx, sessionOf(sid), cleanup))
+    return Cells.recordPrefix(sid) + stampBytes(version, value!)
+  }
+
+  /** Whether a request is granted; one that is not waits from now on. */
+  isGranted(recordKey: Key): boolean {
+    const { request, value: ahead } = runOperation(this.store, (tx) =>
+      lockOps.ticketsAhead(tx, recordKey, tree, this.nodesOf(tx, recordKey))
+    )
+    if (ahead?.isGranted === false) this.waiting.set(recordKey, { watch: { request, isStale: false }, ahead })
+    return ahead?.isGranted === true
+  }
+
+  release(recordKey: Key): void {
+    this.commit((tx) => lockOps.release(tx, recordKey))
+  }
+
+  /** Requests of the cycle that a request is told of. */
+  cycle(recordKey: Key): number | undefined {
+    const sid = SessionCells.sidOf(recordKey, SessionCells.prefixes.cleanup)
+    return runOperation(this.store, (tx) => cycleThrough(tx, recordKey, sid)).value?.length
+  }
+
+  private nodesOf(tx: TxView, recordKey: Key) {
+    return (SessionCells.cleanupOf(tx.get(recordKey)!) as SessionCells.Unlock).nodes
+  }
+}
+
+describe("known flaws of lock designs", () => {
+  it("1: a sign of life is no conflict for the session's own requests; its end is one", () => {
+    const town = new Town()
+    town.commit((tx) => sessionOps.open(tx, "a"))
+    const nodes = Rules.expand([], [chain("/x")])
+    const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: "a", nonce: "" } as const
+    const { request } = runOperation(town.store, (tx) => lockOps.append(tx, sessionOf("a"), cleanup))
+    const before = town.store.version
+    const beaten = runOperation(town.store, (tx) => sessionOps.heartbeat(tx, "a", 1))
+    const { changes } = applyRequest(town.store, { request: beaten.request, isStale: false })!
+    assert.isFalse(markStale({ request, isStale: false }, changes).isStale)
+    const ended = runOperation(town.store, (tx) => sessionOps.remove(tx, "a", 0))
+    const removal = applyRequest(town.store, { request: ended.request, isStale: false })!
+    assert.isTrue(markStale({ request, isStale: false }, removal.changes).isStale)
+    assert.strictEqual(town.store.version, before)
+  })
+
+  it("2: a token is above the release of everyone who had to be waited for, upgrades included", () =>
+    Effect.gen(function* () {
+      const tree = Lock.make("flaw 2")
+      const waiting = (count: number) =>
+        Effect.gen(function* () {
+          const isWaiting = ({ path, state }: Lock.LockStatus) => path.length === 1 && state === "waits"
+          while ((yield* tree.status).filter(isWaiting).length < count) yield* Effect.sleep(1)
+        })
+      const gate = yield* Deferred.make<void>()
+      const other = yield* Effect.forkChild(tree.read("/x").withLock(Deferred.await(gate)))
+      const [ofA, b] = yield* Effect.scoped(
+        Effect.gen(function* () {
+          const a = yield* tree.read("/x").scoped
+          const upgrading = yield* Effect.forkChild(a.upgrade({ write: ["/x"] }))
+          yield* waiting(1)
+          const next = yield* Effect.forkChild(Effect.scoped(Effect.map(tree.read("/x").scoped, ({ token }) => token)))
+          // B has a stamp before the version at which A's upgrade takes effect.
+          yield* waiting(2)
+          yield* Deferred.succeed(gate, undefined)
+          yield* Fiber.join(other)
+          yield* Fiber.join(upgrading)
+          return [a.token, next] as const
+        })
+      )
+      assert.isAbove(yield* Fiber.join(b), ofA)
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
+  it("6, 7: of 64 writers in line, each that leaves wakes at most four others on average, and later arrivals wake nobody", () => {
+    const town = new Town()
+    const asked = Array.from({ length: 64 }, (_, i) => town.ask(`s${i}`, { write: ["/x"] }))
+    assert.deepStrictEqual(asked.map((key) => town.isGranted(key)).indexOf(true), 0)
+    town.ask("late", { write: ["/x"] })
+    assert.strictEqual(town.woken.length, 0)
+    // In an order that is not that of the line: who waits for the first blocker, or for all, would wake many times.
+    let wakeUps = 0
+    for (let i = 0; i < 64; i++) {
+      town.release(asked[(i * 37) % 64]!)
+      for (const key of town.woken.splice(0)) {
+        if (town.store.cell(key) === undefined) continue
+        wakeUps++
+        town.isGranted(key)
+      }
+    }
+    assert.isAtMost(wakeUps, 4 * 64)
+  })
+
+  it("8: first come, first served is per request: one waits behind another that itself waits elsewhere", () => {
+    const town = new Town()
+    const first = town.ask("a", { write: ["/a/b"] })
+    const second = town.ask("b", { write: ["/a/b"], read: ["/c"] })
+    const third = town.ask("c", { write: ["/c"] })
+    const fourth = town.ask("d", { read: ["/c/d"] })
+    assert.deepStrictEqual(
+      [first, second, third].map((key) => town.isGranted(key)),
+      [true, false, false]
+    )
+    assert.isFalse(town.isGranted(fourth))
+    town.release(first)
+    assert.isTrue(town.isGranted(second))
+    assert.isFalse(town.isGranted(third))
+  })
+
+  it("9: a cycle is told to its youngest request alone, also where a younger one stands in another cycle", () => {
+    const town = new Town()
+    const claims = { read: ["/a"] }
+    const [a, b, c] = ["a", "b", "c"].map((sid) => town.ask(sid, claims)) as [Key, Key, Key]
+    const upgrade = (sid: string, base: Key) => {
+      const stamp = Cells.stampOf(base)
+      return town.ask(sid, { write: ["/a"] }, { holding: [stamp], upgrades: stamp })
+    }
+    const [ofA, ofC, ofB] = [upgrade("a", a), upgrade("c", c), upgrade("b", b)]
+    assert.deepStrictEqual([town.cycle(ofB) !== undefined, town.cycle(ofC) !== undefined], [true, true])
+    assert.isUndefined(town.cycle(ofA))
+  })
+
+  it("11: all who are silent are found together, not one lease after the other", () => {
+    const observation = new HeartbeatObserver(1000)
+    const silent = ["a", "b", "c", "d"].map((sid) => [sid, 0] as const)
+    const due = [0, 400, 800, 1200].map((at) => observation.observe(at, 1, silent).length)
+    assert.deepStrictEqual(due, [0, 0, 0, 4])
+  })
+
+  it("12: a wait begins at the version of the look: a release between the two ends it at once", () => {
+    const town = new Town()
+    const first = town.ask("a", { write: ["/x"] })
+    const second = town.ask("b", { write: ["/x"] })
+    assert.isFalse(town.isGranted(second))
+    town.release(first)
+    assert.deepStrictEqual(town.woken, [second])
+    assert.isTrue(town.isGranted(second))
+  })
+
+  it("13: two stores have no common order: two requests over both wait for ever, and neither store can know", () => {
+    const [p, q] = [new Town(), new Town()]
+    const a1 = p.ask("a", { write: ["/x"] })
+    const b1 = q.ask("b", { write: ["/x"] })
+    const b2 = p.ask("b", { write: ["/x"] })
+    const a2 = q.ask("a", { write: ["/x"] })
+    assert.deepStrictEqual(
+      [p.isGranted(a1), q.isGranted(b1), p.isGranted(b2), q.isGranted(a2)],
+      [true, true, false, false]
+    )
+    assert.deepStrictEqual([p.cycle(b2), q.cycle(a2)], [undefined, undefined])
+    // So a request names paths of one tree, and a tree has one store: in one, one of the two waits and the other has both.
+    const one = new Town()
+    const both = [one.ask("a", { write: ["/p/x", "/q/x"] }), one.ask("b", { write: ["/q/x", "/p/x"] })]
+    assert.deepStrictEqual(
+      both.map((key) => one.isGranted(key)),
+      [true, false]
+    )
+  })
+})

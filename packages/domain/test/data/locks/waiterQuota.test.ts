@@ -1,0 +1,28 @@
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { TestClock } from "effect/testing"
+import { encode } from "../../../src/core/keys/KeyCodec.ts"
+import { countQuotas, unusedMillis, withinQuota } from "../../../src/data/locks/internal/WaiterQuota.ts"
+import * as Sessions from "../../../src/data/sessions/Sessions.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+
+it.effect("a process that waited for many locks once does not remember them", () =>
+  Effect.gen(function* () {
+    const { engine } = yield* Store
+    const session = yield* Sessions.current(Store)
+    const wait = (customer: number) =>
+      withinQuota(
+        { label: "lock", prefix: encode(["lock", customer]), store: Store, max: 10 },
+        { engine, session },
+        ({ admit }) => admit
+      )
+    for (let customer = 0; customer < 5; customer++) yield* wait(customer)
+    assert.strictEqual(countQuotas(session), 5)
+    for (let i = 0; i < 5; i++) {
+      yield* TestClock.adjust(unusedMillis)
+      yield* Effect.repeat(Effect.yieldNow, { times: 50 })
+    }
+    assert.strictEqual(countQuotas(session), 0)
+    yield* wait(0)
+  }).pipe(Effect.provide(Store.layerMemory))
+)

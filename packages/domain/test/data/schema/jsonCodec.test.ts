@@ -1,0 +1,166 @@
+/** Values come back from JSON as they were, and ordinary Schemas have ordinary JSON. */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import { describe, expect, it } from "vitest"
+import * as JsonCodec from "../../../src/data/schema/json/JsonCodec.ts"
+import * as Prng from "../../../testing/Prng.ts"
+import { exactText } from "../../support/schemas/exactText.ts"
+import { build, drawPlan, formatPlan } from "../../support/schemas/Plan.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+
+type AnyCodec = Schema.Codec<unknown, unknown>
+
+const { BigInt: Big, Number: Num, String: Text, Struct, Union } = Schema
+const date = new Date("2026-01-02T03:04:05.006Z")
+const oldTime = DateTime.makeZonedUnsafe(0, { timeZone: "Africa/Monrovia" })
+const bytes = new Uint8Array([1, 2, 3])
+
+class Cat extends Schema.Class<Cat>("Cat")({ name: Text }) {}
+class Dog extends Schema.Class<Dog>("Dog")({ name: Text }) {}
+
+class Id {
+  readonly id: string | bigint
+  constructor(id: string | bigint) {
+    this.id = id
+  }
+}
+const IdSchema = Schema.instanceOf(Id, {
+  toCodecJson: () =>
+    Schema.link<Id>()(
+      Union([Text, Big]),
+      SchemaTransformation.transform({ decode: (id) => new Id(id), encode: ({ id }) => id })
+    )
+})
+
+const Tree: AnyCodec = Union([Text, Big, Schema.Array(Schema.suspend(() => Tree))])
+const lookalike = { $weft: "bigint", value: "7" }
+
+const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknown>]> = [
+  ["string or bigint", Union([Text, Big]), "007", 7n],
+  ["date or string", Union([Schema.Date, Text]), "Room 12", date.toISOString(), date],
+  ["bytes, bigint or date", Union([Schema.Uint8Array, Big, Schema.Date]), bytes, 1234n, date],
+  ["number or string", Union([Num, Text]), Number.NaN, "NaN", 5, "5", -Infinity],
+  ["number or bytes", Union([Num, Schema.Uint8Array]), Infinity, 1, new Uint8Array(Buffer.from("Infinity", "base64"))],
+  ["-0", Struct({ a: Num, b: Schema.Option(Schema.Int) }), { a: -0, b: Option.some(-0) }],
+  ["-0 or a string", Union([Schema.Int, Text]), -0, "-0"],
+  ["an offset with seconds", Schema.DateTimeZoned, oldTime],
+  [
+    "such a time or a string",
+    Union([Text, Schema.Option(Schema.DateTimeZoned), Schema.DateTimeZoned]),
+    oldTime,
+    Option.some(oldTime)
+  ],
+  ["-0 in JSON", Schema.Json, [-0]],
+  ["literals", Schema.Literals(["1", 1n, 1]), "1", 1n, 1],
+  ["null or undefined", Struct({ a: Schema.optional(Schema.NullOr(Text)) }), {}, { a: null }, { a: undefined }],
+  ["transformed members", Union([Schema.DateTimeUtcFromMillis, Num]), 5, DateTime.makeUnsafe(5)],
+  ["a number from a string", Union([Schema.FiniteFromString, Text]), 12, "12"],
+  ["structs without tags", Union([Struct({ a: Schema.Date }), Struct({ a: Text })]), { a: date }, { a: "Room 12" }],
+  ["a struct with fewer fields first", Union([Struct({ a: Text }), Struct({ a: Text, b: Num })]), { a: "a", b: 1 }],
+  ["a struct without required fields", Union([Struct({ a: Schema.optional(Text) }), Schema.Date]), {}, date],
+  ["such structs in an option", Schema.Option(Union([Struct({}), Struct({ b: Num })])), Option.some({ b: 1 })],
+  [
+    "optional JSON in an option",
+    Schema.Option(Schema.UndefinedOr(Schema.Json)),
+    Option.some(undefined),
+    Option.some(null)
+  ],
+  ["arrays", Union([Schema.Array(Big), Schema.Array(Text)]), [7n], ["7"]],
+  ["classes without tags", Union([Cat, Dog]), new Cat({ name: "a" }), new Dog({ name: "a" })],
+  ["an option or a record", Union([Schema.Option(Text), Schema.Record(Text, Text)]), Option.none(), { _tag: "None" }],
+  ["a record like a mark", Union([Schema.Record(Text, Text), Text, Big]), lookalike, 7n],
+  ["a union in an option", Schema.Option(Union([Text, Big])), Option.some("7"), Option.some(7n)],
+  ["a secret or a string", Union([Schema.Redacted(Text), Text]), "a", Redacted.make("a")],
+  ["a type of the user's own", IdSchema, new Id("7"), new Id(7n)],
+  ["recursion", Tree, ["7", [7n, ["8"]]]],
+  ["unknown", Schema.Unknown, undefined, [7n, date, bytes, Number.NaN, { a: undefined }], lookalike],
+  ["any", Schema.Any, date, JSON.parse('{"__proto__":1}')],
+  ["optional JSON", Struct({ a: Schema.optional(Schema.Json) }), { a: null }, { a: undefined }, { a: lookalike }],
+  ["a duration or unknown", Union([Schema.Duration, Schema.Unknown]), Duration.infinity, { _tag: "Infinity" }]
+]
+
+const jsonOf = (codec: AnyCodec, value: unknown): string => JSON.stringify(Schema.encodeUnknownSync(codec)(value))
+const throughJson = (codec: AnyCodec, value: unknown, reader = codec): unknown =>
+  Schema.decodeUnknownSync(reader)(JSON.parse(jsonOf(codec, value)))
+
+const codecs: Record<string, (schema: AnyCodec) => AnyCodec> = {
+  of: JsonCodec.of,
+  stored: JsonCodec.stored,
+  unambiguous: (schema) => Schema.toCodecJson(JsonCodec.unambiguous(schema))
+}
+
+describe.each(Object.entries(codecs))("%s", (_, codecOf) => {
+  for (const [name, schema, ...values] of samples) {
+    it(`returns the same values: ${name}`, () => {
+      for (const value of values) expect(throughJson(codecOf(schema), value)).toStrictEqual(value)
+    })
+  }
+
+  it("refuses what has no JSON", () => {
+    const cycle: Array<unknown> = []
+    cycle.push(cycle)
+    for (const value of [new Map(), () => 1, [new Id("a")], cycle]) {
+      expect(() => jsonOf(codecOf(Schema.Unknown), value)).toThrow("JSON can't hold")
+    }
+  })
+})
+
+it("returns the same values for generated Schemas and unions of them", { timeout: 600_000 }, () => {
+  const random = Prng.make(Prng.chooseSeed())
+  for (let i = 0; i < (isFullScale ? 3_000 : 100); i++) {
+    const plan = { t: "union", of: [drawPlan(random), drawPlan(random, 0), drawPlan(random, 0)] } as const
+    const { drawValue, schema } = build(plan)
+    for (const codec of Object.values(codecs).map((codecOf) => codecOf(schema))) {
+      for (const value of Array.from({ length: 4 }, () => drawValue(random))) {
+        const replay = `${formatPlan(plan)}. Replay: WEFT_SEED=${random.seed}`
+        expect(exactText(throughJson(codec, value)), replay).toBe(exactText(value))
+      }
+    }
+  }
+})
+
+it("marks only what is ambiguous", () => {
+  const schema = Struct({
+    born: Schema.NullOr(Schema.Date),
+    nick: Schema.optional(Text),
+    limit: Union([Num, Schema.Literal("none")]),
+    pet: Union([Schema.TaggedStruct("Cat", {}), Schema.TaggedStruct("Dog", { chip: Big })]),
+    outcome: Union([Struct({ ok: Text }), Struct({ error: Text })]),
+    id: Union([Text, Big])
+  })
+  const value = { born: date, nick: "a", limit: 5, pet: { _tag: "Dog", chip: 1n }, outcome: { error: "no" }, id: 7n }
+  expect(JSON.parse(jsonOf(JsonCodec.of(schema), value))).toEqual({
+    ...value,
+    born: date.toISOString(),
+    pet: { _tag: "Dog", chip: "1" },
+    id: lookalike
+  })
+})
+
+it("an RPC of a generated Schema also works in a binary serialization", { timeout: 600_000 }, () => {
+  const random = Prng.make(Prng.chooseSeed())
+  for (let i = 0; i < (isFullScale ? 3_000 : 100); i++) {
+    const plan = drawPlan(random)
+    const { drawValue, schema } = build(plan)
+    const codec = SchemaBinary.toCodec(JsonCodec.unambiguous(schema))
+    const value = drawValue(random)
+    const again = Schema.decodeSync(codec)(Schema.encodeSync(codec)(value))
+    expect(exactText(again), `${formatPlan(plan)}. Replay: WEFT_SEED=${random.seed}`).toBe(exactText(value))
+  }
+})
+
+it("stored JSON keeps its meaning when a union gains a member", () => {
+  const [before, after] = [Schema.NullOr(Big), Union([Text, Big, Schema.Null])]
+  expect(throughJson(JsonCodec.stored(before), 7n, JsonCodec.stored(after))).toBe(7n)
+  expect(() => throughJson(JsonCodec.stored(Text), "7", JsonCodec.stored(Big))).toThrow()
+})
+
+it("a string in the place of a number is refused for being no number", () => {
+  const decode = Schema.decodeUnknownSync(JsonCodec.of(Struct({ id: Schema.Int })))
+  expect(() => decode({ id: "17" })).toThrow(/^Expected a number\s+at \["id"\]$/)
+})

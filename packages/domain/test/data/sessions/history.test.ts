@@ -1,0 +1,4 @@
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as HistorySuite from "../../support/HistorySuite.ts"
+
+HistorySuite.suite("a changed history in memory", { layer: () => MemoryBackend.layer() })

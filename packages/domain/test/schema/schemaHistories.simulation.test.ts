@@ -1,4 +1,0 @@
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import * as SchemaHistories from "../../testing/SchemaHistories.ts"
-
-SchemaHistories.suite("in memory", { layer: () => MemoryBackend.layer(), histories: 150 })

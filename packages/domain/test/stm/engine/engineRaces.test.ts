@@ -1,0 +1,126 @@
+/** Races within the engine that random programs hardly meet. Each test brings one about, in simulated time. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Scheduler, type Scope } from "effect"
+import { unavailable } from "../../../src/backend/errors.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { Footprint, priorityPrefix } from "../../../src/core/commits/Footprint.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { Tx } from "../../../src/index.ts"
+import { AsyncReader } from "../../../src/stm/reads/AsyncReader.ts"
+import { attemptOf } from "../../../src/stm/run/runTransaction.ts"
+import { openProcess, remote } from "../../support/FarStore.ts"
+import * as Cells from "../../../testing/internal/Cells.ts"
+import { Sim } from "../../../testing/Sim.ts"
+
+const setUp = Effect.gen(function* () {
+  const server = MemoryBackend.make()
+  const far = remote(server)
+  /** `beforeReads` has what happens to the next reads. */
+  const link = { reads: 0, beforeReads: [] as Array<Effect.Effect<void, StoreError>> }
+  const read: typeof far.read = (request) => {
+    link.reads++
+    return Effect.andThen(link.beforeReads.shift() ?? Effect.void, far.read(request))
+  }
+  const other = yield* openProcess(server)
+  yield* other.run(Effect.all([Cells.set("a", 0), Cells.set("b", 0)]))
+  const priorityCells = Effect.map(
+    Effect.sleep(20),
+    () => server.sync!.range({ start: priorityPrefix, end: prefixEnd(priorityPrefix) }).length
+  )
+  return { ...(yield* openProcess({ ...far, read })), link, other, priorityCells }
+})
+
+const test = (
+  name: string,
+  body: (stage: Effect.Success<typeof setUp>) => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>
+) => it(name, () => new Sim().run(Effect.scoped(Effect.flatMap(setUp, (stage) => Effect.gen(() => body(stage))))))
+
+const currentAttempt = Effect.map(Effect.fiber, (fiber) => attemptOf(fiber)!)
+
+const strayRead = Effect.forkDetach(Effect.exit(Cells.get("b")), { startImmediately: true })
+
+test("a read is not sent if its body has ended meanwhile", function* ({ link, run }) {
+  yield* Fiber.join(yield* run(Tx.transact(strayRead)))
+  assert.strictEqual(link.reads, 0)
+})
+
+test("a reply does not move the snapshot of a body that has ended", function* ({ link, run }) {
+  const [attempt, stray] = yield* run(Tx.transact(Effect.all([currentAttempt, strayRead, Effect.sleep(1)])))
+  yield* Fiber.join(stray)
+  assert.deepStrictEqual([link.reads, attempt.snapshot.state], [1, "empty"])
+})
+
+test("a check also covers what is read while it is in flight", function* ({ engine, link, other, run }) {
+  const { reader } = engine
+  assert(AsyncReader.is(reader))
+  let attempts = 0
+  const body = Effect.gen(function* () {
+    if (++attempts > 1) return
+    yield* Cells.get("a")
+    link.beforeReads.push(Effect.sleep(20))
+    const check = yield* Effect.forkChild(reader.check(yield* currentAttempt), { startImmediately: true })
+    yield* Cells.get("b")
+    yield* Fiber.join(check)
+  })
+  yield* Effect.forkChild(Effect.delay(other.run(Cells.set("b", 1)), 10))
+  yield* run(Tx.transact(body))
+  assert.strictEqual(attempts, 2)
+})
+
+test("a commit is not queued if one that it has read from has just failed", function* ({ engine, other, run }) {
+  const results: Array<unknown> = []
+  const loser = Tx.transact(Effect.andThen(Cells.get("a"), (a) => (a === 0 ? Cells.set("b", 1) : Effect.void)))
+  const reader = Effect.gen(function* () {
+    if ((yield* Cells.get("b")) !== 1) return
+    yield* Effect.sleep(10)
+    results.push(engine.groupCommit!.enqueue(yield* currentAttempt, [], -1))
+  })
+  yield* Effect.all(
+    [run(loser), Effect.delay(other.run(Cells.set("a", 1)), 1.5), Effect.delay(run(Tx.transact(reader)), 3)],
+    { concurrency: "unbounded" }
+  )
+  assert.include(results[0], { local: true })
+})
+
+const allKeys = new Footprint()
+allKeys.coverAll()
+
+test("an interruption behind an earlier priority removes the own cell", function* ({ engine, other, priorityCells }) {
+  yield* other.engine.sharedPriority.acquire(allKeys)
+  const waiting = yield* Effect.forkChild(engine.sharedPriority.acquire(allKeys))
+  assert.strictEqual(yield* priorityCells, 2)
+  yield* Fiber.interrupt(waiting)
+  assert.strictEqual(yield* priorityCells, 1)
+})
+
+test("so does a failed look for earlier priorities", function* ({ engine, link, priorityCells, run }) {
+  yield* Effect.andThen(run(Cells.set("a", 1)), Effect.sleep(10))
+  link.beforeReads.push(Effect.fail(unavailable("away")))
+  yield* Effect.flip(engine.sharedPriority.acquire(allKeys))
+  assert.strictEqual(yield* priorityCells, 0)
+})
+
+test("so does an interruption of a fiber that has its cell, and waits to be resumed", function* ({
+  engine,
+  priorityCells
+}) {
+  let isHeld = false
+  const holding: Scheduler.Scheduler = {
+    executionMode: "async",
+    shouldYield: () => isHeld,
+    makeDispatcher: () => ({ scheduleTask: () => {}, flush: () => {} })
+  }
+  const acquire = Effect.provideService(engine.sharedPriority.acquire(allKeys), Scheduler.Scheduler, holding)
+  const held = yield* Effect.forkChild(acquire, { startImmediately: true })
+  isHeld = true
+  assert.strictEqual(yield* priorityCells, 1)
+  isHeld = false
+  yield* Fiber.interrupt(held)
+  assert.strictEqual(yield* priorityCells, 0)
+})
+
+test("a closed store gives no priority", function* ({ engine }) {
+  yield* engine.close
+  assert.strictEqual((yield* Effect.flip(engine.sharedPriority.acquire(allKeys))).reason._tag, "Closed")
+})

@@ -1,0 +1,66 @@
+/** Takes that the store decides, as transactions use them. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { describe, expect, it } from "vitest"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import { versioned } from "../../../src/stm/run/withVersion.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { later, raw, setups, type StoreSetup } from "../support.ts"
+
+const withoutTaken: StoreSetup = {
+  name: "whose replies don't tell what was taken",
+  layer: () => {
+    const backend = later(MemoryBackend.make())
+    const commit: typeof backend.commit = (requests) =>
+      Effect.map(backend.commit(requests), (replies) =>
+        replies.map((reply) => (reply._tag === "Committed" ? { ...reply, taken: undefined } : reply))
+      )
+    return Store.layer(Layer.succeed(Backend, { ...backend, commit }))
+  }
+}
+
+const fill = Effect.forEach(["q1", "q2", "q3", "q4"], (key) => raw.set(key, 1))
+const takeOne = raw.run((tx) => tx.take("q", 1, "t"))
+
+describe.each([...setups, withoutTaken])("takes on a store $name", (setup) => {
+  const run = (body: () => Generator<Effect.Effect<any, StoreError, Store>, void, any>) =>
+    Effect.runPromise(Effect.provide(Effect.andThen(fill, Effect.gen(body)), setup.layer()))
+
+  it("combine if they are equal, and report their cells", () =>
+    run(function* () {
+      const { taken } = yield* versioned(Store, "take", (tx) => {
+        tx.take("q", 1, "t", "!")
+        tx.take("q", 1, "t", "!")
+        tx.take("q", 1)
+      })
+      const keys = taken?.map((moved) => moved.map(({ key }) => key))
+      expect(keys).toEqual(setup === withoutTaken ? undefined : [["t1!", "t2!"], ["q3"]])
+      expect(yield* raw.keys("q", "u")).toEqual(["q4", "t1!", "t2!"])
+    }))
+
+  it("count only from branches that succeed", () =>
+    run(function* () {
+      yield* Tx.transact(Tx.orElse(Effect.andThen(takeOne, Tx.retry), () => takeOne))
+      expect(yield* raw.keys("q", "u")).toEqual(["q2", "q3", "q4", "t1"])
+    }))
+
+  it("are seen by later transactions, also before they are acknowledged", () =>
+    run(function* () {
+      const removeFirst = raw.run((tx) => {
+        const [first] = tx.range({ start: "q", end: "r", limit: 1 })
+        tx.delete(first!.key)
+        return first!.key
+      })
+      // Both first removals read speculatively, so the rows of "q" are cached when the take is sent.
+      const removed = yield* Effect.all([removeFirst, removeFirst], { concurrency: 2 })
+      const [, last] = yield* Effect.all(
+        [Effect.andThen(raw.set("q5", 1), takeOne), Effect.andThen(raw.set("x", 1), removeFirst)],
+        { concurrency: 2 }
+      )
+      const rest = yield* raw.keys("q", "u")
+      expect([...removed, last, ...rest.map((key) => `q${key[1]}`)].sort()).toEqual(["q1", "q2", "q3", "q4", "q5"])
+    }))
+})

@@ -1,0 +1,116 @@
+/** Requests for hot data arrive at random, whether or not the earlier ones have ended. `test/recovery` has the general law. */
+import { Array, Effect, identity, Option, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DMap, Store, Tx } from "../../src/index.ts"
+import type { ExternalCommit } from "../../src/stm/sql/ExternalCommit.ts"
+import { transactExternally } from "../../src/stm/sql/transactExternally.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "./verify/support/farStore.ts"
+
+const seed = chooseSeed()
+const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
+const seats = DMap.indexed("seats", {
+  key: Schema.Int,
+  value: Schema.Struct({ isFree: Schema.Boolean }),
+  indexes: { free: { fields: ["isFree"] } }
+})
+
+const add = (key: number) => Effect.flatMap(numbers.get(key), (n) => numbers.set(key, Option.getOrElse(n, () => 0) + 1))
+
+interface Plan {
+  readonly work: (id: number) => Effect.Effect<unknown, unknown, Store>
+  readonly perSecond: number
+  readonly millis: number
+  /** After 500 ms, so many further requests come together, and the store answers nobody for so long. */
+  readonly burst?: number
+  readonly pauseMillis?: number
+}
+
+/** Eight processes serve a plan. Returns its requests. One that stays open takes for ever. */
+const requestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
+  const [sim, random] = [new Sim({ seed, taskMillis: 0.0001, idleIterations: 1 }), new Prng(seed)]
+  const times = Array.makeBy(burst + (perSecond * millis) / 1000, (i) => (i < burst ? 500 : random.below(millis)))
+  const requests = times.toSorted((a, b) => a - b).map((at, id) => ({ at, id, millis: Infinity }))
+  let start = Infinity
+  const now = () => sim.elapsedMillis - start
+  const link = { hasCache: true, millis: () => 1 + (now() > 500 ? Math.max(500 + pauseMillis - now(), 0) : 0) }
+  const program = Effect.gen(function* () {
+    const processes = yield* Effect.replicateEffect(farStore()(link), 8)
+    yield* processes[0]!.run(seats.setMany(requests.map(({ id }) => [id, { isFree: true }])))
+    start = sim.elapsedMillis
+    for (const request of requests) {
+      yield* Effect.sleep(Math.max(request.at - now(), 0))
+      const served = processes[random.below(8)]!.run(work(request.id))
+      yield* Effect.forkScoped(Effect.map(served, () => (request.millis = now() - request.at)))
+    }
+    yield* Effect.sleep(2_000)
+    expect(requests.filter((each) => each.millis === Infinity)).toEqual([])
+    return requests
+  })
+  return sim.run(Effect.scoped(program))
+}
+
+const lastRequestsOf = async (plan: Plan) => (await requestsOf(plan)).filter(({ at }) => at > plan.millis - 500)
+
+const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) =>
+  Math.max(...requests.map(({ millis }) => millis))
+
+describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
+  it("a key is as fast as ever soon after a pause of the store", async () => {
+    const work = (buyer: number) => Tx.transactWith(Effect.andThen(add(buyer), add(-1)), { label: "buy" })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 400, millis: 3_500, pauseMillis: 2_000 }))).toBeLessThan(
+      100
+    )
+  })
+
+  it("a body that outlasts a turn stops the others for twice its length at most", async () => {
+    const bodyMillis = 800
+    const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
+    const work = (id: number) => Tx.transact(id === 40 ? slow : add(0))
+    const requests = await requestsOf({ work, perSecond: 60, millis: 7_000 })
+    // The time in which some other request has been open for long.
+    const stopped = requests.filter(({ id, millis }) => id !== 40 && millis > 100)
+    const end = (before: ReadonlyArray<(typeof stopped)[number]>) => Math.max(0, ...before.map((r) => r.at + r.millis))
+    const added = stopped.map(({ at, millis }, i) => Math.max(at + millis - Math.max(at, end(stopped.slice(0, i))), 0))
+    const total = added.reduce((sum, each) => sum + each, 0)
+    expect(total).toBeGreaterThan(bodyMillis / 2)
+    expect(total).toBeLessThan(2 * bodyMillis + 100)
+  })
+
+  it("the members of a turn don't fetch their seats one by one", async () => {
+    const work = Tx.fn("buy")(function* () {
+      const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
+      yield* seats.set(seat!, { isFree: false })
+    })
+    expect(longestOf(await requestsOf({ work, perSecond: 120, millis: 1_500, burst: 200 }))).toBeLessThan(250)
+  })
+
+  it("slow bodies that find an article sold out don't do so one by one", async () => {
+    const work = Tx.fn("buy")(function* () {
+      yield* Option.contains(yield* numbers.get(0), 60) ? Effect.sleep(20) : add(0)
+    })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 100, millis: 2_000, burst: 300 }))).toBeLessThan(250)
+  })
+
+  it("external transactions that use a key at the end of a slow body overlap", async () => {
+    const external = { contextOfBranch: identity, contextAfterCommit: identity, isAfterCommit: () => false }
+    const attempt = Effect.fnUntraced(function* (commit: ExternalCommit) {
+      yield* Effect.delay(add(0), 100)
+      yield* commit.prepare(undefined)
+      yield* commit.commit((request) =>
+        Effect.map(commit.attempt.engine.backend.commit([request]), ([reply]) => reply!)
+      )
+    })
+    // One after the other, only ten would end in a second.
+    const work = () => transactExternally(attempt, Store, { external })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 20, millis: 6_000, burst: 30 }))).toBeLessThan(2_000)
+  })
+
+  it("slow bodies on one key don't delay another key", async () => {
+    const isSlow = (id: number) => id % 32 === 0
+    const work = (id: number) => Tx.transact(isSlow(id) ? Effect.andThen(add(1), Effect.sleep(100)) : add(0))
+    const requests = await lastRequestsOf({ work, perSecond: 300, millis: 2_000 })
+    expect(longestOf(requests.filter(({ id }) => !isSlow(id)))).toBeLessThan(80)
+  })
+})

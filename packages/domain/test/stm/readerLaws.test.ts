@@ -1,0 +1,9 @@
+/** The law of readers in memory. `readerLaws.simulation.test.ts` has distant stores, and `test/readers` real ones. */
+import { Effect, Layer } from "effect"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { Backend } from "../../src/index.ts"
+import * as ReaderSuite from "../support/ReaderSuite.ts"
+
+ReaderSuite.suite("in memory", {
+  store: (limits) => Effect.sync(() => Layer.succeed(Backend, MemoryBackend.make({ limits })))
+})

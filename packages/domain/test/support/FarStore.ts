@@ -1,0 +1,96 @@
+/** Stores that are 1 ms away from the processes that share them. Use them in simulated time. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../src/backend/StoreError.ts"
+import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
+import { Store, type StoreOptions } from "../../src/stm/store/Store.ts"
+import { withStoreClock } from "../../testing/internal/withStoreClock.ts"
+
+type Service = Backend["Service"]
+
+/** What happens to a call on its way to the server, and to the response on its way back. Each takes 1 ms by default. */
+export interface Route {
+  readonly there?: Effect.Effect<void, StoreError.StoreError>
+  readonly back?: Effect.Effect<void>
+}
+
+/** Sends one call. */
+export const send = <A, E>(
+  call: () => Effect.Effect<A, E>,
+  { back = Effect.sleep(1), there = Effect.sleep(1) }: Route = {}
+) => Effect.tap(Effect.flatMap(there, call), back)
+
+/** Delays the calls of a store. Its streams of changes are not delayed. */
+export const delayed = (server: Service, route?: Route): Service => ({
+  ...server,
+  sync: undefined,
+  read: (request) => send(() => server.read(request), route),
+  commit: (requests) => send(() => server.commit(requests), route),
+  outcome: (id) => send(() => server.outcome(id), route)
+})
+
+/** The same, but like most stores on a network it keeps no history, and has no optional member. */
+export const remote = (server: Service, route?: Route): Service => {
+  const { capabilities, changes, commit, outcome, read } = delayed(server, route)
+  return { capabilities: { ...capabilities, reach: "network" }, read, commit, outcome, changes }
+}
+
+/**
+ * Starts a process on a store, until the scope closes. `run` runs an effect in that process. A store on a network gets a
+ * clock, unless its capabilities name one, or say `clock: undefined`.
+ */
+export const openProcess = Effect.fnUntraced(function* (backend: Service, options?: StoreOptions) {
+  const needsClock = backend.capabilities.reach === "network" && !("clock" in backend.capabilities)
+  const connection = needsClock ? yield* withStoreClock(backend) : backend
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, connection), options))
+  const store = Context.get(context, Store)
+  const run = <A, E, R = Store>(self: Effect.Effect<A, E, R>) => Effect.provideContext(self, context)
+  return { store, engine: store.engine, stats: store.engine.stats, run }
+})
+
+const isPriority = ({ writes: [first] }: CommitRequest): boolean =>
+  first?._tag === "Append" && first.prefix === priorityPrefix
+
+const noReply = StoreError.make(
+  new StoreError.CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 })
+)
+
+/**
+ * Makes a store that counts its calls. It loses the reply to every `loseEvery`th commit. `open` starts a process. With `dies`, that reaches
+ * the store no more after its first commit for which `isAllotment` holds.
+ */
+export const make = (isAllotment: (request: CommitRequest) => boolean, loseEvery = Infinity) => {
+  const server = MemoryBackend.make()
+  const counts = { calls: 0, commits: 0, allotments: 0, conflicts: 0, priorities: 0 }
+  const open = (dies = false) => {
+    let isDead = false
+    const there = Effect.suspend(() => (isDead ? Effect.fail(noReply) : Effect.sleep(1)))
+    const commit: typeof server.commit = (requests) =>
+      Effect.flatMap(server.commit(requests), (replies) => {
+        if (requests.some(isAllotment)) counts.allotments++
+        counts.priorities += requests.filter(isPriority).length
+        isDead ||= dies && requests.some(isAllotment)
+        counts.conflicts += replies.filter(({ _tag }) => _tag === "Conflict").length
+        return ++counts.commits % loseEvery === 0 ? Effect.fail(noReply) : Effect.succeed(replies)
+      })
+    const far = remote({ ...server, commit }, { there })
+    const process = openProcess({
+      ...far,
+      read: (request) => {
+        // After a conflict, a process polls for priorities in the background. No take waits for that.
+        if (request.ranges[0]?.start !== priorityPrefix) counts.calls++
+        return far.read(request)
+      },
+      commit: (requests) => {
+        counts.calls++
+        return far.commit(requests)
+      }
+    })
+    return Effect.map(process, ({ store }) => store)
+  }
+  return { counts, open }
+}

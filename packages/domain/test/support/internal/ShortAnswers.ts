@@ -1,0 +1,21 @@
+/** A store whose answers have a greatest length, for tests of programs with large values. */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../../src/backend/Backend.ts"
+import { LimitExceeded, make as storeError } from "../../../src/backend/StoreError.ts"
+
+/** A backend whose answers have at most twice as many bytes as a request, like those of a server. */
+export const withShortAnswers = (backend: Backend["Service"]): Backend["Service"] => {
+  const max = 2 * backend.capabilities.limits.requestBytes
+  return {
+    ...backend,
+    sync: undefined,
+    read: (request) =>
+      Effect.flatMap(backend.read(request), (reply) => {
+        const cells = [...reply.cells, ...reply.ranges.flat().map(({ cell }) => cell)]
+        const actual = cells.reduce((sum, cell) => sum + (cell?.value.size ?? 0), 0)
+        return actual <= max
+          ? Effect.succeed(reply)
+          : Effect.fail(storeError(new LimitExceeded({ message: "too long", limit: "maxFrameBytes", max, actual })))
+      })
+  }
+}

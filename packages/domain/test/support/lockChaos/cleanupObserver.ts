@@ -1,0 +1,60 @@
+/**
+ * Measures how long the data of dead processes stays in the store, in a test that kills processes. An observer looks at
+ * regular intervals (rounds) and counts them. So the result does not depend on the speed of the machine.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import * as Cells from "../../../src/core/sessions/SessionCells.ts"
+import * as Sessions from "../../../src/data/sessions/Sessions.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Operation from "../../../src/stm/run/Operation.ts"
+
+/** Counts the cells of a session and its cleanup actions. 0: nothing is left. */
+export const countRemaining = (sid: string): Effect.Effect<number, StoreError, Store> =>
+  Operation.make(Store, "chaos.left", (tx) => {
+    const start = Cells.cleanupPrefix(sid)
+    const cleanups = tx.range({ start, end: prefixEnd(start), limit: 100 }).length
+    return cleanups + Number(tx.get(Cells.existsKey(sid)) !== undefined)
+  })
+
+/** The data of a dead session must be gone after so many rounds, which take two leases. */
+export const maxRounds = 8
+
+/**
+ * A process that observes others. It has a session, so it also removes dead ones. Every quarter of a lease by its own
+ * clock, it looks at the sessions that it was told of. On a busy machine, its clock and its rounds slow down together.
+ */
+export class CleanupObserver {
+  /** The most rounds in which a dead session was still there. Two leases are `maxRounds`. */
+  mostRounds = 0
+  /** Dead sessions whose data is gone. */
+  removedSessions = 0
+  private readonly roundsBySession = new Map<string, number>()
+
+  get remainingSessions(): number {
+    return this.roundsBySession.size
+  }
+
+  addDeadSession(sid: string): void {
+    this.roundsBySession.set(sid, 0)
+  }
+
+  readonly run = (leaseMillis: number): Effect.Effect<never, StoreError, Store> =>
+    Effect.gen({ self: this }, function* () {
+      yield* Sessions.current(Store)
+      for (;;) {
+        yield* Effect.sleep(Duration.millis(leaseMillis / 4))
+        for (const [sid, rounds] of this.roundsBySession) {
+          if ((yield* countRemaining(sid)) === 0) {
+            this.roundsBySession.delete(sid)
+            this.removedSessions++
+          } else {
+            this.roundsBySession.set(sid, rounds + 1)
+            this.mostRounds = Math.max(this.mostRounds, rounds + 1)
+          }
+        }
+      }
+    }).pipe(Effect.provideService(Sessions.Lease, Duration.millis(leaseMillis)))
+}

@@ -1,0 +1,165 @@
+/** Tests the rules of `WeftWorkflow` that depend on the store: transactions, wake-ups, time and expiry. */
+import { strict as assert } from "node:assert"
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Schema from "effect/Schema"
+import { TestClock } from "effect/testing"
+import * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import type { Law } from "../collections/concurrentLaws.ts"
+import { asTimePasses, executions, logged, race, scenario, signal, sleep, transactional, waitUntil } from "./support.ts"
+
+const counter = DCounter.make("law-workflow")
+
+const undone = <R>(self: Effect.Effect<unknown, never, R>) =>
+  Effect.flip(Tx.transact(Effect.andThen(self, Effect.fail("no"))))
+
+const laws = [
+  {
+    name: "workflows: starts, signals and interrupts join the caller's transaction, and a replay repeats no step",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      const it = yield* scenario(() => Effect.andThen(logged(log, "first"), signal("go")))
+      yield* it.work
+      yield* undone(it.start)
+      assert.equal(yield* it.job, undefined)
+      assert.match(String(yield* Effect.exit(Tx.transact(it.result))), /a transaction can't wait for it/)
+      yield* Tx.transact(it.start)
+      yield* it.reaches("suspended")
+      yield* undone(Effect.andThen(it.send("go", "undone"), it.interrupt))
+      assert.equal(yield* it.state, "suspended")
+      yield* Tx.transact(Effect.andThen(it.send("go", "kept"), it.send("go", "too late")))
+      assert.deepEqual([yield* it.result, yield* it.result, log], ["kept", "kept", ["first"]])
+    })
+  },
+  {
+    name: "workflows: a transactional step writes only if it succeeds, and waits for data even if its process stops",
+    run: Effect.gen(function* () {
+      const fails = transactional("fails", Effect.andThen(counter.add(100), Effect.fail("no")))
+      const takes = Effect.gen(function* () {
+        yield* counter.add(-2)
+        yield* Tx.check((yield* counter.get) >= 0)
+      })
+      const it = yield* scenario(() =>
+        Effect.all([Effect.flip(fails), transactional("a", takes), transactional("b", takes)])
+      )
+      const { stop } = yield* it.work
+      yield* it.start
+      yield* it.reaches("suspended")
+      yield* counter.add(3)
+      yield* waitUntil(
+        "the step has taken 2",
+        Effect.map(counter.get, (left) => left === 1)
+      )
+      yield* it.reaches("suspended")
+      yield* it.work
+      yield* stop
+      yield* counter.add(1)
+      assert.deepEqual([yield* it.result, yield* counter.get], [["no", null, null], 0])
+    })
+  },
+  {
+    name: "workflows: code that can't read a stored result stalls the execution, and a rollback lets it go on",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      let success: Schema.Codec<any> = Schema.String
+      const it = yield* scenario(() =>
+        Workflow.withCompensation(Effect.void, () => logged(log, "undo")).pipe(
+          Effect.andThen(Activity.make({ name: "price", success, execute: Effect.succeed("ten") })),
+          Effect.tap(signal("go"))
+        )
+      )
+      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      success = Schema.Int
+      yield* it.send("go")
+      yield* waitUntil(
+        "it stalls",
+        Effect.map(it.job, (job) => job?.failure !== undefined)
+      )
+      assert.match((yield* it.job)!.failure!, /can't read the stored outcome of the step "price"/)
+      success = Schema.String
+      assert.deepEqual([yield* asTimePasses(it.result), log], ["ten", []])
+    })
+  },
+  {
+    name: "workflows: an interrupt reaches the children, and a compensation that waits holds back the next one",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      const child = yield* scenario(() => signal("never"), { workflow: "Child" })
+      const it = yield* scenario(() =>
+        Effect.all([
+          Workflow.withCompensation(Effect.void, () => Effect.sync(() => void log.push("release"))),
+          Workflow.withCompensation(Effect.void, () => Effect.andThen(signal("back"), logged(log, "refund"))),
+          child.workflow.execute({ key: "a" }),
+          logged(log, "ship")
+        ])
+      )
+      yield* Effect.all([it.work, child.work, it.start, child.reaches("suspended"), it.interrupt])
+      yield* Effect.all([child.reaches("ended"), it.reaches("suspended")])
+      assert.deepEqual(log, [])
+      yield* it.send("back")
+      const exit = yield* Effect.exit(it.result)
+      assert.deepEqual(
+        [Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause), log],
+        [true, ["refund", "release"]]
+      )
+    })
+  },
+  {
+    name: "workflows: a time limit and a signal count in the order of their times, even if no worker ran in between",
+    run: Effect.gen(function* () {
+      const limit = (millis: number) => Effect.as(sleep("limit", millis), "limit")
+      const late = yield* scenario(() => race(signal("approved"), limit(1_100)), { workflow: "Late" })
+      const inTime = yield* scenario(() => race(limit(1_400), signal("approved")), { workflow: "InTime" })
+      for (const it of [late, inTime]) {
+        const { stop } = yield* it.work
+        yield* Effect.all([it.start, it.reaches("suspended"), stop])
+      }
+      yield* Effect.all([
+        TestClock.adjust(1_200),
+        late.send("approved"),
+        inTime.send("approved"),
+        TestClock.adjust(300)
+      ])
+      yield* Effect.all([late.work, inTime.work])
+      assert.deepEqual(yield* Effect.all([late.result, inTime.result]), ["limit", "approved"])
+    })
+  },
+  {
+    name: "workflows: an execution expires after its end, and so does a signal whose execution never starts",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      const body = () =>
+        Effect.all([sleep("longer than keep", 1_100), logged(log, "ran"), signal("early")], { discard: true })
+      const it = yield* scenario(body, { keep: 500 })
+      const never = yield* scenario(body, { keep: 500, workflow: "Never" })
+      yield* Effect.all([it.send("early"), never.send("early"), it.work, it.start, it.reaches("suspended")])
+      yield* TestClock.adjust(1_100)
+      yield* Effect.all([
+        it.reaches("ended", 10),
+        it.send("after the end"),
+        TestClock.adjust(500),
+        it.reaches("none", 50)
+      ])
+      yield* waitUntil(
+        "the signal is deleted",
+        Effect.map(executions.journal.size, (size) => size === 0),
+        50
+      )
+      assert.deepEqual([yield* executions.ended.size, yield* it.job, log], [0, undefined, ["ran"]])
+      yield* Effect.all([
+        it.send("early"),
+        it.start,
+        it.reaches("suspended"),
+        TestClock.adjust(1_100),
+        it.reaches("ended", 10)
+      ])
+      assert.deepEqual(log, ["ran", "ran"])
+    })
+  }
+]
+
+export const workflowLaws: ReadonlyArray<Law> = laws.map(({ name, run }) => ({ name, run: Effect.scoped(run) }))

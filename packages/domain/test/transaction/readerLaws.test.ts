@@ -1,9 +1,0 @@
-/** The law of readers in memory. `readerLaws.simulation.test.ts` has distant stores, and `test/readers` real ones. */
-import { Effect, Layer } from "effect"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend } from "../../src/index.ts"
-import * as ReaderSuite from "../../testing/ReaderSuite.ts"
-
-ReaderSuite.suite("in memory", {
-  store: (limits) => Effect.sync(() => Layer.succeed(Backend, MemoryBackend.make({ limits })))
-})

@@ -1,0 +1,77 @@
+/** How long a failed job waits, by the schedule of its queue. */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import * as Schedule from "effect/Schedule"
+import { expect, it } from "vitest"
+import { Backoffs, defaultRetry } from "../../../src/work/jobs/worker/Backoffs.ts"
+
+type Times = { readonly failures: number; readonly firstFailed: number; readonly now: number }
+
+/** In a process that has not seen the job. */
+const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
+  new Backoffs(schedule).after({ id: "job", value: 0, run: "run", error, ...times })
+
+const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
+
+it("a schedule without an end takes at most 10,000 steps after a failure", () => {
+  let steps = 0
+  const counting = Schedule.modifyDelay(Schedule.forever, () => Effect.sync(() => Duration.millis(++steps)))
+  return Effect.gen(function* () {
+    expect(yield* backoffAfter(counting, "no", failures(12_000))).toBe(10_000)
+    expect(steps).toBe(10_000)
+  }).pipe(Effect.runPromise)
+})
+
+it("a process runs one step for each failure, and catches up on those of others without their logs", () => {
+  const logged: Array<unknown> = []
+  let steps = 0
+  const backoffs = new Backoffs(
+    Schedule.tap(Schedule.exponential(1), ({ attempt }) =>
+      Effect.suspend(() => {
+        steps++
+        return Effect.log(attempt)
+      })
+    )
+  )
+  const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
+    backoffs.after({ id: "job", value: 0, run, error: "no", ...failures(count), firstFailed })
+  return Effect.gen(function* () {
+    expect([yield* after(1), yield* after(2), yield* after(2), yield* after(5)]).toEqual([1, 2, 2, 16])
+    expect([steps, logged.flat()]).toEqual([5, [1, 2, 5]])
+    // After `retry`.
+    expect([yield* after(1, "again"), yield* after(3, "once more", 7)]).toEqual([1, 4])
+  }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
+})
+
+it("a schedule that throws is logged, and the job is retried by the default one", () => {
+  const logged: Array<unknown> = []
+  const broken = Schedule.modifyDelay(Schedule.forever, (): Effect.Effect<Duration.Duration> => {
+    throw new Error("a bug in the schedule")
+  })
+  return Effect.gen(function* () {
+    expect(yield* backoffAfter(broken, "no", failures(1))).toBe(1_000)
+    expect(String(logged)).toContain("default")
+  }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
+})
+
+/** Backoffs of a job whose runs take `runMillis`. */
+const backoffsUntilDead = (runMillis: number) =>
+  Effect.gen(function* () {
+    const backoffs: Array<number> = []
+    for (let now = 0; ;) {
+      const backoff = yield* backoffAfter(defaultRetry, "no", { failures: backoffs.length + 1, firstFailed: 0, now })
+      if (backoff === undefined) return backoffs
+      backoffs.push(backoff)
+      now += backoff + runMillis
+    }
+  })
+
+it("the default backoff doubles from a second to an hour, and take a day, also if no worker runs for days", () =>
+  Effect.gen(function* () {
+    const backoffs = yield* backoffsUntilDead(0)
+    expect(backoffs.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])
+    expect(Math.max(...backoffs)).toBe(3_600_000)
+    expect(Math.round(backoffs.reduce((sum, backoff) => sum + backoff, 0) / 3_600_000)).toBe(24)
+    expect(yield* backoffsUntilDead(Duration.toMillis("7 days"))).toEqual(backoffs)
+  }).pipe(Effect.runPromise))

@@ -1,0 +1,36 @@
+/** The bytes of stored jobs. Other processes read them, so the format must not change. */
+import { Buffer } from "node:buffer"
+import { describe, expect, it } from "vitest"
+import { type JobContent, decodeJob, type JobRecord, encodeJob } from "../../../src/work/jobs/stored/JobValue.ts"
+import { Value } from "../../../src/core/values/Value.ts"
+import { encodeString } from "../../../src/core/values/ValueCodec.ts"
+
+const record: JobRecord = { state: "waiting", priority: 0, added: 5, ready: 5.5 }
+const value = new Value(encodeString("hi", 258))
+
+const again = (content: JobContent): JobContent => {
+  const stored = encodeJob(content)
+  expect(stored.size).toBe(stored.bytes.length)
+  // Within a larger buffer, as a store may return it.
+  return decodeJob(new Value(Buffer.concat([Buffer.from("xyz"), stored.bytes]).subarray(3)))
+}
+
+describe("a stored job", () => {
+  it("has these bytes", () => {
+    const text = Buffer.from(encodeJob({ record, value }).bytes).toString("latin1")
+    expect(text).toBe(`\x08\x01\x02\0\0\0\x36${JSON.stringify(record)}\x03\x01\x02hi`)
+  })
+
+  it("comes back from its bytes", () => {
+    for (const failure of [undefined, "ascii", "Zeichen für ☃ und 𝄞"]) {
+      const read = again({ record: { ...record, failure }, value })
+      expect(read.record).toEqual(JSON.parse(JSON.stringify({ ...record, failure })))
+      expect([...read.value!.bytes]).toEqual([...value.bytes])
+    }
+    expect(again({ record, value: undefined })).toEqual({ record, value: undefined })
+  })
+
+  it("is not read from other bytes", () => {
+    expect(() => decodeJob(value)).toThrow("codec byte 3 where 8 was expected")
+  })
+})

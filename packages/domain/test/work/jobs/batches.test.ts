@@ -1,0 +1,112 @@
+/** When the calls of a batch worker begin and end, in simulated time. The store is 1 ms away. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Logger from "effect/Logger"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { expect, it } from "vitest"
+import { DJobs, type Store } from "../../../src/index.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { makeProcesses } from "./model/processes.ts"
+
+const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.recurs(0), keepCompleted: "1 day" })
+
+const add = (ids: string, options?: DJobs.JobOptions) =>
+  jobs.addMany(Array.from(ids, (id) => ({ ...options, id, value: id })))
+
+const statesOf = (ids: string) =>
+  Effect.map(Effect.forEach(Array.from(ids), jobs.get), (all) =>
+    all.map((job) => Option.getOrThrow(job).state).join(" ")
+  )
+
+/** Starts a worker whose calls take a second. Its log has the jobs of each call, and `!` for an interruption. */
+const start = Effect.fnUntraced(function* (options: DJobs.BatchOptions) {
+  const log: Array<string> = []
+  const handler = (batch: ReadonlyArray<{ readonly value: string }>) => {
+    log.push(batch.map(({ value }) => value).join(""))
+    const call = Effect.as(
+      Effect.sleep("1 second"),
+      batch.map(() => Exit.void)
+    )
+    return Effect.onInterrupt(call, () => Effect.sync(() => log.push("!")))
+  }
+  return { log, fiber: yield* Effect.forkChild(jobs.batchWorker(handler, { grace: 0, ...options })) }
+})
+
+const simulate = (name: string, body: () => Generator<Effect.Effect<any, unknown, Store | Scope.Scope>, void, never>) =>
+  it(name, () =>
+    new Sim({ seed: 1 }).run(
+      Effect.flatMap(makeProcesses().open, ({ run }) => run(Effect.gen(body))).pipe(
+        Effect.scoped,
+        Effect.provide(Logger.layer([]))
+      )
+    )
+  )
+
+simulate("a call begins when it is full or has waited, and the wait is no part of a time limit", function* () {
+  const { log } = yield* start({ size: 3, wait: "5 seconds", concurrency: 2 })
+  yield* add("abcd", { timeout: "2 seconds" })
+  yield* Effect.sleep("4 seconds")
+  yield* add("e")
+  expect(log).toEqual(["abc"])
+  yield* Effect.sleep("3 seconds")
+  expect([log, yield* statesOf("de")]).toEqual([["abc", "de"], "completed completed"])
+})
+
+simulate("a worker whose calls all run leaves new jobs to other workers", function* () {
+  yield* add("a")
+  const first = yield* start({ size: 3 })
+  yield* Effect.sleep(100)
+  yield* add("bcde")
+  yield* Effect.sleep(100)
+  expect(yield* statesOf("be")).toBe("waiting waiting")
+  const second = yield* start({ size: 3 })
+  yield* Effect.sleep("3 seconds")
+  expect([first.log, second.log]).toEqual([["a", "e"], ["bcd"]])
+})
+
+simulate("a cancelled job stays active, and holds up its group, until its call has ended", function* () {
+  yield* add("ac", { group: "g" })
+  yield* add("b")
+  const { log } = yield* start({ size: 3, concurrency: 2 })
+  yield* Effect.delay(jobs.cancel("a"), 200)
+  yield* Effect.sleep(500)
+  expect(yield* statesOf("abc")).toBe("active active blocked")
+  yield* Effect.sleep(500)
+  expect([log, yield* statesOf("abc")]).toEqual([["ab", "c"], "cancelled completed active"])
+})
+
+simulate("a job that is cancelled before its call is left out, and a call ends if all its jobs are", function* () {
+  yield* add("abc")
+  const { log } = yield* start({ size: 4, wait: 500 })
+  yield* Effect.delay(jobs.cancel("a"), 200)
+  yield* Effect.delay(Effect.forEach(["b", "c"], jobs.cancel), 400)
+  yield* Effect.sleep(200)
+  expect([log, yield* statesOf("abc")]).toEqual([["bc", "!"], "cancelled cancelled cancelled"])
+})
+
+simulate("the shortest time limit ends a call, and fails all its jobs", function* () {
+  yield* add("a")
+  yield* add("b", { timeout: 300 })
+  const { log } = yield* start({ size: 2 })
+  yield* Effect.sleep(500)
+  expect([log, yield* statesOf("ab")]).toEqual([["ab", "!"], "dead dead"])
+  expect(Option.getOrThrow(yield* jobs.get("a")).failure).toMatch(/JobTimedOut.*job "b".*300 ms/)
+})
+
+simulate("a worker that stops returns the jobs of its calls and those that wait for one", function* () {
+  yield* add("abc")
+  const { fiber, log } = yield* start({ size: 2, wait: "1 minute", concurrency: 2 })
+  yield* Effect.delay(Fiber.interrupt(fiber), 100)
+  yield* Effect.sleep("2 minutes")
+  expect(log).toEqual(["ab", "!"])
+  expect((yield* jobs.list("waiting")).map(({ attempts }) => attempts)).toEqual([0, 0, 0])
+})
+
+simulate("a batch has from 1 to 1,000 jobs", function* () {
+  for (const size of [0, 1.5, 1_001])
+    expect((yield* Effect.flip(jobs.batchWorker(() => Effect.never, { size }))).reason._tag).toBe("InvalidInput")
+})

@@ -1,0 +1,122 @@
+/** Where deadlines, debounces, schedules and bulk actions meet limits, groups and flows, in simulated time. */
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { expect, it } from "vitest"
+import { DJobs, type Store } from "../../../src/index.ts"
+import { drain, expectStates } from "../../support/jobs/support.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { makeProcesses } from "./model/processes.ts"
+
+const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.spaced("1 hour"), keepCompleted: "1 day" })
+const many = (length: number, options: DJobs.AddOptions) =>
+  jobs.addMany(Array.from({ length }, () => ({ value: "one of many", ...options })))
+
+/** Starts a worker whose handlers fail for the values that `fails` selects. Returns the values that it has got. */
+const work = (fails = (_value: string, _run: DJobs.Run) => false, millis = 0) => {
+  const log: Array<string> = []
+  const handler = (value: string, run: DJobs.Run) => {
+    log.push(value)
+    return Effect.delay(fails(value, run) ? Effect.fail("no") : Effect.void, millis)
+  }
+  return Effect.as(Effect.forkScoped(jobs.worker(handler, { concurrency: 4, grace: 0 })), log)
+}
+
+const simulate = (name: string, body: () => Generator<Effect.Effect<any, unknown, Store | Scope.Scope>, void, never>) =>
+  it(name, () =>
+    new Sim({ seed: 1 }).run(
+      Effect.flatMap(makeProcesses().open, ({ run }) => run(Effect.scoped(Effect.gen(body)))).pipe(
+        Effect.scoped,
+        Effect.provide(Logger.layer([]))
+      )
+    )
+  )
+
+for (const owner of ["queue", "group"]) {
+  simulate(`jobs that have missed their deadline don't use up the rate limit of their ${owner}`, function* () {
+    const group = owner === "group" ? "g" : undefined
+    yield* (group === undefined ? jobs : jobs.group(group)).setLimits({ rateLimit: { max: 2, per: "10 seconds" } })
+    yield* many(20, { group, startWithin: "1 second" })
+    yield* Effect.sleep("2 seconds")
+    for (const value of "abc") yield* jobs.add(value, { group, startWithin: "1 minute" })
+    const log = yield* work()
+    yield* Effect.sleep("2 seconds")
+    expect([log, (yield* jobs.counts).dead]).toEqual([["a", "b"], 20])
+  })
+}
+
+simulate("a debounced job that has waited for `maxWait` keeps its place while its group holds it", function* () {
+  const group = { key: "g", rateLimit: { max: 1, per: "3 seconds" } } as const
+  const log = yield* work()
+  for (let second = 0; second < 15; second++) {
+    yield* jobs.add("debounced", { id: "d", group, onDuplicate: "debounce", delay: "2 seconds", maxWait: "2 seconds" })
+    if (second % 2 === 0) yield* jobs.add("other", { group })
+    yield* Effect.sleep("1 second")
+  }
+  expect(log).toContain("debounced")
+})
+
+simulate("the deadline of a value that replaces an overdue debounced job counts from now", function* () {
+  const options = { id: "d", onDuplicate: "debounce", delay: 1_000, maxWait: 2_000, startWithin: 5_000 } as const
+  yield* jobs.add("old", options)
+  yield* Effect.delay(jobs.add("new", options), "1 minute")
+  const log = yield* work()
+  yield* Effect.sleep("1 second")
+  expect(log).toEqual(["new"])
+})
+
+simulate("an old job of a schedule that is retried does not hold up the schedule", function* () {
+  yield* jobs.repeat("report", "10 seconds", "")
+  let isMended = false
+  let first: string | undefined
+  yield* work((_, { id }) => id === (first ??= id) || !isMended)
+  yield* Effect.sleep("25 seconds")
+  isMended = true
+  expect(yield* jobs.retry(first!)).toBe(true)
+  yield* Effect.sleep("1 minute")
+  expect((yield* jobs.counts).completed).toBeGreaterThanOrEqual(6)
+})
+
+simulate("`removeAll` spares the blocked jobs of a held group, which move up because of it", function* () {
+  yield* many(10, { group: "g" })
+  yield* jobs.group("g").hold("1 hour")
+  expect(yield* jobs.removeAll({ state: ["waiting", "delayed"] })).toBe(1)
+})
+
+simulate("`cancelAll` spares the blocked jobs of a group that workers start meanwhile", function* () {
+  yield* many(10, { group: "g" })
+  yield* work(undefined, 60_000)
+  yield* Effect.sleep(500)
+  expect(yield* jobs.cancelAll({ state: ["waiting", "active"] }, { onProgress: () => Effect.sleep(200) })).toBe(1)
+})
+
+simulate("`cancelAll` finds the delayed jobs that become due while it runs", function* () {
+  yield* Effect.all([jobs.pause, many(10, { delay: "1 second" }), work()])
+  const onProgress = () => Effect.sleep("2 seconds")
+  expect(yield* jobs.cancelAll({ state: ["waiting", "delayed"] }, { onProgress })).toBe(10)
+})
+
+/** Adds a job with two children that have two each. The ids of parents sort before those of their children. */
+const addFlow = Effect.gen(function* () {
+  const add = (id: string, children: ReadonlyArray<string> = []) =>
+    jobs.add(id, { id, children: children.map(jobs.ref) })
+  for (const id of ["aaa", "aab", "aba", "abb"]) yield* add(id)
+  yield* Effect.all([add("aa", ["aaa", "aab"]), add("ab", ["aba", "abb"]), add("a", ["aa", "ab"])])
+})
+
+simulate("`retryAll` starts no parent without the children that it retries, too", function* () {
+  yield* addFlow
+  expect(yield* jobs.cancelAll({ flow: "a" })).toBe(7)
+  expect(yield* jobs.retryAll("cancelled")).toBe(7)
+  expect(yield* drain(jobs)).toEqual(["aaa", "aab", "aba", "abb", "aa", "ab", "a"])
+})
+
+simulate("`retryAll` finds the children of a dead parent in another state, if they match", function* () {
+  yield* addFlow
+  yield* Effect.forEach(["aaa", "aba"], jobs.cancel)
+  yield* drain(jobs)
+  expect(yield* jobs.retryAll({ state: ["dead", "cancelled"], where: (id) => id !== "aba" })).toBe(3)
+  yield* expectStates(jobs, { aaa: "waiting", aa: "blocked", aba: "cancelled", ab: "waiting", a: "blocked" })
+})

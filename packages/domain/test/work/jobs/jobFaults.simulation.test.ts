@@ -1,0 +1,109 @@
+/** Workers, producers and an operator on simulated nodes, with every kind of fault. A failure prints its seed. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DJobs, DMap, Tx } from "../../../src/index.ts"
+import { badNetwork } from "../../../testing/FaultyBackend.ts"
+import * as SimCluster from "../../../testing/SimCluster.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+
+const runs = isFullScale ? 200 : 2
+const jobsPerNode = 20
+const nodes = ["node1", "node2", "node3"]
+
+const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.spaced(50) })
+/** What became of each job. */
+const ledger = DMap.make("ledger", { key: Schema.String, value: Schema.Array(Schema.String) })
+
+const note = (id: string, what: string) =>
+  Effect.flatMap(ledger.get(id), (notes) => ledger.set(id, [...Option.getOrElse(notes, () => []), what]))
+const pause = (maxMillis: number) => Effect.flatMap(Random.nextIntBetween(0, maxMillis), Effect.sleep)
+const persist = Effect.retry(Schedule.spaced(100))
+
+/** Adds jobs: small and large ones, some delayed. Right after that it looks at some, or removes them. */
+const produce = Effect.fnUntraced(function* (node: string) {
+  for (let i = 0; i < jobsPerNode; i++) {
+    const id = `${node}.${i}`
+    const add = Effect.gen(function* () {
+      if (yield* ledger.has(id)) return
+      yield* ledger.set(id, [])
+      yield* jobs.add(id.padEnd(i % 5 === 0 ? 3_000 : 0), { id, priority: i % 3, delay: i % 7 === 0 ? 300 : 0 })
+    })
+    yield* persist(Tx.transact(add))
+    yield* pause(20)
+    const meddle = Effect.gen(function* () {
+      const { active, waiting } = yield* jobs.counts
+      const listed = { active: yield* jobs.list("active"), waiting: yield* jobs.list("waiting") }
+      expect([active, waiting]).toEqual([listed.active.length, listed.waiting.length])
+      for (const job of listed.active) expect(yield* jobs.get(job.id)).toEqual(Option.some(job))
+      if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
+    })
+    if (i % 4 === 0) yield* persist(Tx.transact(meddle))
+    if (i % 3 === 0) yield* pause(3_000)
+  }
+})
+
+const allDone = Effect.gen(function* () {
+  const { active, dead, delayed, waiting } = yield* jobs.counts
+  return (yield* ledger.size) === nodes.length * jobsPerNode && active + dead + delayed + waiting === 0
+})
+
+const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean) => async () => {
+  let running = new Set<string>()
+  let succeeded = new Set<string>()
+  const twice: Array<string> = []
+  const handler = Effect.fnUntraced(function* (value: string, run: DJobs.Run<unknown>) {
+    const id = value.trim()
+    if (running.has(id) || succeeded.has(id)) twice.push(id)
+    running.add(id)
+    yield* Effect.gen(function* () {
+      yield* pause(200)
+      const choice = yield* Random.nextIntBetween(0, 8)
+      if (choice === 0) return yield* Effect.fail("no")
+      if (choice === 1) yield* run.progress("half")
+      if (id.endsWith("1")) yield* Tx.transact(Effect.andThen(note(id, "booked"), run.complete()))
+      succeeded.add(id)
+    }).pipe(Effect.ensuring(Effect.sync(() => running.delete(id))))
+  })
+  // Workers come and go, two in each process.
+  const work = (concurrency: number) =>
+    Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(5_000)))
+  await SimCluster.search({
+    ...options,
+    runs,
+    maxMillis: 600_000,
+    node: (name) =>
+      Effect.raceAllFirst([
+        Effect.andThen(
+          produce(name),
+          Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
+        ),
+        work(1),
+        work(3)
+      ]),
+    check: Effect.gen(function* () {
+      for (const node of nodes) {
+        for (let i = 0; i < jobsPerNode; i++) {
+          const id = `${node}.${i}`
+          const notes = Option.getOrThrow(yield* ledger.get(id))
+          if (id.endsWith("1")) expect(notes, id).toEqual(["booked"])
+          else if (!notes.includes("removed")) expect(succeeded, id).toContain(id)
+        }
+      }
+      if (!mayLoseLeases) expect(twice).toEqual([])
+      running = new Set()
+      succeeded = new Set()
+    })
+  })
+}
+
+it(
+  "with lost and late messages, no job stays taken or runs twice",
+  scenario({ kills: 0, cuts: 0, network: badNetwork }, false),
+  600_000
+)
+
+it("with kills and partitions, every job is done, and booked once", scenario({}, true), 600_000)

@@ -1,0 +1,61 @@
+/** The relay of the inbox in simulated time. Its rows come as from a restore. `inbox.laws.test.ts` adds them by SQL. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Latch, Logger, Schema, type Scope } from "effect"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
+import * as InboxCells from "../../../src/core/InboxCells.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
+import { Operation } from "../../../src/extension.ts"
+import { DJobs, Store } from "../../../src/index.ts"
+import { openProcess, remote } from "../../support/FarStore.ts"
+import { Sim } from "../../../testing/Sim.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+const rowKey = InboxCells.rowKey("mails", "waiting", encodePart(1))
+
+const addRow = (value: unknown) =>
+  Operation.make(Store, "addRow", (tx) => {
+    tx.set(rowKey, InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value })))
+  })
+
+const relaysRow = ({ writes }: CommitRequest) => writes.some((write) => "key" in write && write.key === rowKey)
+
+const simulated = (test: Effect.Effect<void, unknown, Scope.Scope>) => new Sim().run(Effect.scoped(test))
+
+it("a late relay adds no second job, although the first one has ended and its id is free", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const fast = yield* openProcess(remote(server))
+    yield* fast.run(addRow("hello"))
+    const [hasSent, arrives] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const commit: typeof server.commit = (requests) =>
+      requests.some(relaysRow)
+        ? Effect.andThen(hasSent.open, arrives.whenOpen(server.commit(requests)))
+        : server.commit(requests)
+    const late = yield* openProcess(remote({ ...server, commit }))
+    const sent: Array<string> = []
+    const sendOne = mails.process((mail) => Effect.sync(() => void sent.push(mail)))
+
+    yield* Effect.forkScoped(late.run(sendOne))
+    yield* hasSent.await
+    yield* fast.run(sendOne)
+    yield* arrives.open
+    yield* Effect.sleep("5 seconds")
+    assert.deepStrictEqual(sent, ["hello"])
+  }).pipe(simulated))
+
+it("a row that is too large to be refused stays, and does not end the worker", () =>
+  Effect.gen(function* () {
+    const valueBytes = 20_000
+    const { run } = yield* openProcess(remote(MemoryBackend.make({ limits: { valueBytes } })))
+    yield* run(addRow({ noString: "x".repeat(valueBytes - 80) }))
+    const logs: Array<string> = []
+    const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
+    const sent: Array<string> = []
+    yield* Effect.forkScoped(Effect.provide(run(mails.worker((mail) => Effect.sync(() => sent.push(mail)))), logger))
+    yield* Effect.delay(run(mails.add("later")), "1 minute")
+    yield* Effect.sleep("10 seconds")
+    assert.include(logs.join(), "can neither add nor refuse")
+    assert.deepStrictEqual(sent, ["later"])
+    assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
+  }).pipe(simulated))

@@ -1,0 +1,149 @@
+/** What the rounds of one worker read and write for plain jobs, groups and flows. In simulated time, so counts are exact. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as Scheduler from "effect/Scheduler"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { JobCells } from "../../../src/work/jobs/stored/JobCells.ts"
+import type { Write } from "../../../src/core/commits/Commit.ts"
+import { DJobs, Store, Tx } from "../../../src/index.ts"
+import * as FarStore from "../../support/FarStore.ts"
+import { Sim } from "../../../testing/Sim.ts"
+
+const jobs = DJobs.make("jobs", { value: Schema.Union([Schema.Int, Schema.String]) })
+const { active } = new JobCells(jobs.name).lists
+const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
+
+/** Works off what `fill` adds. Returns each round that completes jobs, with the reads since the round before it. */
+const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
+  const sim = new Sim({ taskMillis: 0.001 })
+  const server = MemoryBackend.make()
+  const rounds: Array<{ completed: number; reads: number; cells: number; ranges: number }> = []
+  let reads = 0
+  const backend = Backend.of({
+    ...server,
+    sync: undefined,
+    read: (request) =>
+      Effect.suspend(() => {
+        reads++
+        return Effect.delay(server.read(request), 1)
+      }),
+    commit: (requests) =>
+      Effect.suspend(() => {
+        for (const { ranges, writes } of requests) {
+          const cells = writes.filter((write) => write._tag === "Set" || write._tag === "Delete")
+          const completed = cells.filter(({ key }) => key.startsWith(active)).length
+          if (completed > 0) rounds.push({ completed, reads, cells: cells.length, ranges: ranges.length })
+          reads = 0
+        }
+        return Effect.delay(server.commit(requests), 1)
+      })
+  })
+  const inNewStore = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    Effect.provide(self, Store.layer(Layer.succeed(Backend, backend)))
+  const worker = jobs.worker(() => Effect.sleep(20), { concurrency })
+  return Effect.gen(function* () {
+    yield* inNewStore(Tx.transact(fill))
+    yield* inNewStore(Effect.timeoutOption(worker, 200))
+    return rounds
+  }).pipe(
+    Effect.provideService(Clock.Clock, sim.clock),
+    Effect.provideService(Scheduler.Scheduler, sim),
+    Effect.runPromise
+  )
+}
+
+it("a round of plain jobs reads nothing, and deletes one cell for each", async () => {
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
+  expect(rounds[2]).toEqual({ completed: 16, reads: 0, cells: 16, ranges: 0 })
+})
+
+it("values that are too large for their entries are read together", async () => {
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map(() => ({ value: "x".repeat(5_000) }))))
+  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 2 * 16, ranges: 0 })
+})
+
+it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB one more for each round", async () => {
+  const roundTripsOf = async (bytes: number) => {
+    const rounds = await roundsOf(jobs.addMany(upTo(640).map(() => ({ value: "x".repeat(bytes) }))), 128)
+    expect(rounds.map(({ completed }) => completed)).toEqual([128, 128, 128, 128, 128])
+    // The first round follows the start of the worker, which has reads of its own.
+    return rounds.slice(1).reduce((sum, { reads }) => sum + reads + 1, 0)
+  }
+  expect([await roundTripsOf(100), await roundTripsOf(3_000), await roundTripsOf(20_000)]).toEqual([4, 4, 8])
+})
+
+it("a job of a group hands its slot on with four more cells, and one read for the round", async () => {
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
+  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
+})
+
+it("a round looks at a parent once, and needs one more read for its last children", async () => {
+  const children = jobs.addMany(upTo(64).map((value) => ({ value })))
+  const rounds = await roundsOf(
+    Effect.flatMap(children, (added) => jobs.add(0, { children: added.map(({ id }) => jobs.ref(id)) }))
+  )
+  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 3 * 16, ranges: 1 })
+  expect(rounds[3]).toMatchObject({ completed: 16, reads: 2, ranges: 1 })
+  expect(rounds[4]).toMatchObject({ completed: 1 })
+})
+
+/** Returns the keys and the values that `steps` sets in the queue, after a first job has stored the queue's Schema. */
+const setsOf = async <E>(steps: Effect.Effect<unknown, E, Store>) => {
+  const server = MemoryBackend.make()
+  const writes: Array<Write> = []
+  const commit: typeof server.commit = (requests) =>
+    Effect.suspend(() => {
+      writes.push(...requests.flatMap(({ writes }) => writes))
+      return server.commit(requests)
+    })
+  const first = Effect.map(Effect.flatMap(jobs.add(0), jobs.remove), () => writes.splice(0))
+  const store = Store.layer(Layer.succeed(Backend, { ...server, sync: undefined, commit }))
+  await Effect.runPromise(Effect.provide(Effect.andThen(first, steps), [store, Logger.layer([])]))
+  return writes.flatMap((write) => (write._tag === "Set" && write.key.includes(jobs.name) ? [write] : []))
+}
+
+it("a plain job is one small cell, and a job with an id or a delay has a second", async () => {
+  const text = "x".repeat(1_500)
+  const plain = await setsOf(jobs.add(text))
+  expect(plain.map(({ key, value }) => [key.length, value.size - text.length])).toEqual([[49, 16]])
+  for (const options of [{ id: "a" }, { delay: 1_000 }]) {
+    const sizes = (await setsOf(jobs.add(text, options))).map(({ value }) => value.size)
+    const [entry, locator, ...others] = sizes.toSorted((a, b) => b - a)
+    expect([entry! > text.length, locator! < 50, others]).toEqual([true, true, []])
+  }
+})
+
+it("a large value is written once, whatever becomes of its job", async () => {
+  const steps = Effect.gen(function* () {
+    const id = yield* jobs.add("x".repeat(20_000), { group: "g" })
+    yield* jobs.add(0, { children: [jobs.ref(id)] })
+    yield* Effect.flip(jobs.process((_, run) => Effect.andThen(run.progress(1), Effect.fail("no"))))
+    yield* Effect.andThen(jobs.retry(id), jobs.process(Effect.succeed))
+  })
+  expect((await setsOf(steps)).filter(({ value }) => value.size > 20_000)).toHaveLength(1)
+})
+
+it("an idle worker does not read again at the end of each wait", () => {
+  const server = MemoryBackend.make()
+  let reads = 0
+  const read: Backend["Service"]["read"] = (request) =>
+    Effect.suspend(() => {
+      reads++
+      return server.read(request)
+    })
+  return Effect.gen(function* () {
+    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
+    yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
+    yield* Effect.sleep("4 seconds")
+    reads = 0
+    yield* Effect.sleep("25 seconds")
+    // Ten looks of the worker, and ten at the sessions. Without a read cache, each wait begins with five reads.
+    expect(reads).toBe(70)
+  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
+})

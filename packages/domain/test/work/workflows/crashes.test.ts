@@ -1,0 +1,109 @@
+/**
+ * A process dies right after one of its commits, and its order may be interrupted after another. Whichever these are, the
+ * order has made all its steps once, or has undone them in order. The short form tries a few random commits. Replay with
+ * `WEFT_SEED=<seed> npx vitest run packages/domain/test/work/workflows/crashes.test.ts`.
+ */
+import { assert, it as test } from "@effect/vitest"
+import { Context, Deferred, Effect, Exit, Fiber, Layer, Option, Schema } from "effect"
+import { TestClock } from "effect/testing"
+import { Workflow } from "effect/workflow"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
+import * as Prng from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+import { executions, race, scenario, signal, sleep, transactional } from "../../support/workflows/support.ts"
+
+const stock = DCounter.make("stock")
+const books = DMap.make("books", { key: Schema.String, value: Schema.String })
+const book = (name: string) =>
+  Effect.asVoid(books.modifyAt("log", (before) => Option.some(`${Option.getOrElse(before, () => "")} ${name}`)))
+const booked = (name: string) => Effect.asVoid(Effect.orDie(transactional(name, book(name))))
+
+const reserve = transactional(
+  "reserve",
+  Effect.all([Effect.flatMap(stock.get, (left) => Tx.check(left > 0)), stock.add(-1), book("reserve")], {
+    discard: true
+  })
+)
+
+const order = (child: Effect.Effect<unknown, unknown, any>) =>
+  Effect.gen(function* () {
+    yield* Workflow.withCompensation(booked("charge"), () => Effect.andThen(sleep("bank", 1_500), booked("refund")))
+    // The stock comes long before the limit. A survivor may take over after it.
+    const reserved = race(Effect.as(sleep("limit", 6_000), false), Effect.as(reserve, true))
+    if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? booked("release") : Effect.void))))
+      return yield* Effect.fail("no stock")
+    yield* child
+    yield* Workflow.withCompensation(booked("pack"), () => booked("unpack"))
+    if ((yield* signal("decision")) !== "ship") return yield* Effect.fail("refused")
+    return "shipped"
+  })
+
+/** Each prefix of the steps, and then its compensations. */
+const undone = ["", " charge refund", " charge reserve release refund", " charge reserve pack unpack release refund"]
+
+/** More commits than the first process makes for an order. */
+const maxCommits = 30
+
+const away = StoreError.make(new StoreError.Unavailable({ message: "The process is dead" }))
+
+const history = Effect.fnUntraced(function* (decision: string, crashAt: number, interruptAt: number) {
+  const backend = yield* Backend
+  const [crashed, mayInterrupt] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+  let commits = 0
+  const mortal = Layer.succeed(Backend, {
+    ...backend,
+    commit: (requests) =>
+      Effect.gen(function* () {
+        if (commits >= crashAt) return yield* away
+        const outcomes = yield* backend.commit(requests)
+        if (++commits === interruptAt) yield* Deferred.succeed(mayInterrupt, undefined)
+        return commits < crashAt ? outcomes : yield* Effect.andThen(Deferred.succeed(crashed, undefined), away)
+      })
+  })
+  const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
+  const it = yield* scenario(() => order(child.workflow.execute({ key: "a" })))
+  const doomed = Context.get(yield* Layer.build(Layer.fresh(Store.layer(mortal))), Store)
+  yield* Effect.all([child.work, it.start, Effect.provideService(it.work, Store, doomed)])
+  yield* Effect.forkChild(Effect.andThen(Deferred.await(crashed), it.work))
+  yield* Effect.forkChild(Effect.andThen(Deferred.await(mayInterrupt), it.interrupt))
+  yield* Effect.forkChild(Effect.delay(stock.add(1), 2_000))
+  yield* Effect.forkChild(Effect.delay(it.send("decision", decision), 4_000))
+  const exit = yield* Effect.exit(it.result)
+  const log = Option.getOrElse(yield* books.get("log"), () => "")
+  return { exit, log, job: yield* executions.queue("Law").get(it.id) }
+})
+
+const settle = Effect.replicateEffect(Effect.yieldNow, 30, { discard: true })
+
+test.effect("an order is complete or undone, after whichever commit its process dies", () =>
+  Effect.gen(function* () {
+    const seed = Prng.chooseSeed()
+    const random = Prng.make(seed)
+    for (let i = 0; i < (isFullScale ? 600 : 8); i++) {
+      const [crashAt, decision] = [random.between(1, maxCommits), random.pick(["ship", "refuse"])]
+      const interruptAt = random.chance(0.5) ? random.between(1, crashAt) : -1
+      const layers = Layer.provideMerge(
+        Store.layer(Layer.effect(Backend, Backend)),
+        withoutSyncMethods(MemoryBackend.layer())
+      )
+      const fiber = yield* Effect.forkChild(
+        Effect.provide(Effect.scoped(history(decision, crashAt, interruptAt)), layers)
+      )
+      const what = `WEFT_SEED=${seed}: ${decision}, crash at ${crashAt}, interrupt at ${interruptAt}`
+      for (let steps = 0; fiber.pollUnsafe() === undefined; steps++) {
+        assert.isBelow(steps, 400, what)
+        yield* Effect.andThen(settle, TestClock.adjust(500))
+      }
+      const { exit, job, log } = yield* Fiber.join(fiber)
+      assert.include(Exit.isSuccess(exit) ? [" charge reserve pack"] : undone, log, what)
+      assert.isFalse(Exit.hasDies(exit) || Option.isSome(job), what)
+    }
+  })
+)

@@ -1,0 +1,78 @@
+/** An orderly stop and new code repeat no step. */
+import { assert } from "@effect/vitest"
+import { Effect, Schema } from "effect"
+import { DurableDeferred, Workflow } from "effect/workflow"
+import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, fails, law, millisOf, type Part } from "./laws.ts"
+
+const grace = "10 seconds"
+
+for (const where of ["function", "compensations"] as const)
+  law(`a worker that stops ends its step in the ${where}, and begins no other`, function* ({ log, slow }) {
+    const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
+    const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
+    const it = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, aWhile])
+    assert.isBelow(yield* millisOf(stop), 3_000)
+    assert.deepStrictEqual([log, (yield* it.job)?.failure], [["a begins", "a"], undefined])
+    assert.isBelow(yield* millisOf(Effect.all([it.work, Effect.exit(it.result)])), 11_000)
+    assert.deepStrictEqual(log, ["a begins", "a", "b begins", "b", "c begins", "c"])
+  })
+
+law("a worker that stops lets a step run its parts", function* ({ does, log, slow }) {
+  const it = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, stop])
+  assert.deepStrictEqual(log, ["a begins", "a", "b"])
+})
+
+law("a time limit still ends a step while its worker stops", function* ({ does, log, slow }) {
+  const limited = race(slow("late"), sleep("limit", 4_500))
+  const it = yield* scenario(() => beside(limited, all(sleep("nap", 3_500), does("next"))), { grace })
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, stop, it.work, it.result])
+  assert.deepStrictEqual(log, ["late begins", "next"])
+})
+
+for (const change of ["added", "renamed"] as const)
+  law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
+    let middle: Part = does("charge")
+    const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
+    yield* Effect.all([it.work, it.start, aWhile])
+    middle = change === "added" ? all(does("pay"), sleep("pause", 500), middle) : does("pay")
+    yield* Effect.all([it.send("go"), it.result])
+    assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
+  })
+
+law("the function sees only the real result of a step that was added", function* ({ log, note }) {
+  let added: Part = Effect.void
+  const it = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : fails))
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["low"])
+})
+
+law("another execution gets only the real result of a step that was added", function* () {
+  const other = yield* scenario(() => signal("price"), { workflow: "Other" })
+  const price = DurableDeferred.make("price", { success: Schema.String })
+  const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
+  let added: Part = Effect.void
+  const it = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
+  yield* Effect.all([other.work, other.start, it.work, it.start, aWhile])
+  added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
+    DurableDeferred.succeed(price, { token, value })
+  )
+  yield* it.send("go")
+  assert.strictEqual(yield* other.result, "new")
+})
+
+law("a step that was removed is no old name of a later one", function* ({ does, log }) {
+  let removed: Part = does("old")
+  const it = yield* scenario(() => all(removed, signal("go"), does("ship")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  removed = Effect.void
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["old", "ship"])
+})

@@ -1,0 +1,553 @@
+/** The rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. */
+import { assert, describe, it as test } from "@effect/vitest"
+import { Cause, Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
+import { PersistedQueue } from "effect/persistence"
+import { SqlError } from "effect/sql"
+import { TestClock } from "effect/testing"
+import { Activity, DurableQueue, Workflow } from "effect/workflow"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { Transact, type Transactor } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
+import {
+  asTimePasses,
+  executions,
+  logged,
+  race,
+  scenario,
+  signal,
+  sleep,
+  step,
+  transactional,
+  waitUntil
+} from "../../support/workflows/support.ts"
+
+const counter = DCounter.make("counter")
+const whenPositive = Effect.flatMap(counter.get, (n) => Effect.as(Tx.check(n > 0), "paid"))
+
+const law = (name: string, body: () => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>) =>
+  test.effect(name, () =>
+    Effect.provide(Effect.scoped(Effect.gen(body)), Store.layer(withoutSyncMethods(MemoryBackend.layer())))
+  )
+
+describe("what is no outcome", () => {
+  const sqlError = (reason: SqlError.SqlErrorReason) => new SqlError.SqlError({ reason })
+  const withCode = (code: string) => ({ cause: Object.assign(new Error("from PostgreSQL"), { code }) })
+  const failures = [
+    ["a store that is away", StoreError.make(new StoreError.Unavailable({ message: "away" })), true],
+    ["a value of newer code", StoreError.make(new StoreError.Undecodable({ message: "newer", key: "k" })), true],
+    ["a lost SQL connection", sqlError(new SqlError.ConnectionError(withCode("08006"))), true],
+    ["a PostgreSQL that shuts down", sqlError(new SqlError.UnknownError(withCode("57P01"))), true],
+    ["a division by zero in SQL", sqlError(new SqlError.UnknownError(withCode("22012"))), false],
+    ["a duplicate", StoreError.make(new StoreError.NotUnique({ message: "twice", index: "i", key: "k" })), false]
+  ] as const
+  for (const [what, error, stalls] of failures)
+    law(`${what} ${stalls ? "stalls the execution" : "is the outcome of its step"}`, function* () {
+      const log: Array<string> = []
+      const left: Array<Effect.Effect<never, unknown>> = [Effect.die(error), Effect.fail(error)]
+      const flaky = step(
+        "flaky",
+        Effect.suspend((): Effect.Effect<unknown, unknown> => left.shift() ?? Effect.succeed("done"))
+      )
+      const it = yield* scenario(() =>
+        Effect.andThen(
+          Workflow.withCompensation(Effect.void, () => logged(log, "undo")),
+          flaky
+        )
+      )
+      yield* it.work
+      const exit = yield* asTimePasses(Effect.exit(it.result))
+      assert.deepStrictEqual([exit._tag, log], stalls ? ["Success", []] : ["Failure", ["undo"]])
+    })
+
+  law("an outage that another error wraps stalls the execution", function* () {
+    const left = [Effect.die(new Error("Can't get the key", { cause: failures[0][1] }))]
+    const it = yield* scenario(() =>
+      step(
+        "get",
+        Effect.suspend(() => left.shift() ?? Effect.succeed("done"))
+      )
+    )
+    yield* it.work
+    assert.strictEqual(yield* asTimePasses(it.result), "done")
+  })
+
+  law("a defect that is not captured runs no compensation, until the execution is interrupted", function* () {
+    const log: Array<string> = []
+    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const it = yield* scenario(() => Effect.andThen(undoable, Effect.die("a bug")), { escapes: true })
+    const hasStalled = Effect.map(it.job, (job) => job?.failure !== undefined)
+    yield* Effect.all([it.work, it.start, waitUntil("it stalls", hasStalled)])
+    assert.deepStrictEqual(log, ["reserve"])
+    yield* Effect.all([it.interrupt, it.reaches("ended")])
+    assert.deepStrictEqual(log, ["reserve", "release"])
+  })
+
+  law("a transactor that fails after its commit does not fail the step", function* () {
+    const transact: Transactor = (body) => Effect.andThen(Tx.transact(body), Effect.die("can't release the connection"))
+    const it = yield* scenario(() => step("add", Effect.as(counter.add(1), "added")).annotate(Transact, transact))
+    yield* it.work
+    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["added", 1])
+  })
+
+  law("a shutdown runs no compensation, and the next worker goes on", function* () {
+    const log: Array<string> = []
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const slow = step("slow", Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd)))
+    const undo = () => Effect.sync(() => void log.push("undo"))
+    const it = yield* scenario(() => Effect.andThen(Workflow.withCompensation(logged(log, "first"), undo), slow))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, Deferred.await(began), stop, Deferred.succeed(mayEnd, undefined), it.work, it.result])
+    assert.deepStrictEqual(log, ["first"])
+  })
+})
+
+describe("an execution that has failed", () => {
+  law("is resumed with the attempts of its last step, but not with a failure that it has handled", function* () {
+    const log: Array<string> = []
+    let isRepaired = false
+    const tries = (name: string) =>
+      step(
+        name,
+        Effect.suspend(() => {
+          log.push(name)
+          return isRepaired ? Effect.succeed(name) : Effect.fail("declined")
+        })
+      )
+    const invoice = Activity.retry(tries("invoice"), { schedule: Schedule.recurs(1) })
+    const it = yield* scenario(() => Effect.catch(Activity.retry(tries("card"), { times: 1 }), () => invoice), {
+      halts: true
+    })
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.send("a signal resumes nothing")])
+    assert.strictEqual(yield* it.state, "failed")
+    assert.match(
+      (yield* it.job)!.failure!,
+      /waits to be resumed or interrupted. The step "invoice" has failed.*declined/
+    )
+    isRepaired = true
+    yield* it.resume
+    assert.deepStrictEqual([yield* it.result, log], ["invoice", ["card", "card", "invoice", "invoice", "invoice"]])
+  })
+
+  law("runs its compensations when it is interrupted", function* () {
+    const log: Array<string> = []
+    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const it = yield* scenario(() => Effect.andThen(undoable, step("pay", Effect.fail("no"))), { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.interrupt, it.reaches("ended")])
+    assert.deepStrictEqual(log, ["reserve", "release"])
+  })
+
+  law("is also one whose finalizer has a step that fails", function* () {
+    const left = [Effect.fail("no mail")]
+    const mail = step(
+      "mail",
+      Effect.suspend((): Effect.Effect<unknown, string> => left.shift() ?? Effect.void)
+    )
+    const it = yield* scenario(() => Workflow.addFinalizer(() => Effect.orDie(mail)), { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed")])
+    assert.match((yield* it.job)!.failure!, /no mail/)
+    yield* Effect.all([it.resume, it.result])
+  })
+
+  law("keeps its payload if its job is removed and it is started again", function* () {
+    const it = yield* scenario(() => signal("go"))
+    const payload = Effect.map(
+      executions.journal.get(["Law", it.id, "start", ""]),
+      Option.map(({ value }) => value)
+    )
+    const startWith = (key: string) =>
+      it.engine.execute(it.workflow, { executionId: it.id, payload: { key }, discard: true })
+    yield* Effect.all([startWith("first"), executions.queue("Law").remove(it.id), startWith("second")])
+    assert.deepStrictEqual([yield* payload, (yield* it.job)?.state], [Option.some({ key: "first" }), "waiting"])
+  })
+
+  law("has reached maxJournalEntries, and goes on under a higher limit", function* () {
+    const log: Array<string> = []
+    const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
+    const it = yield* scenario(body, { maxJournalEntries: 3 })
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, it.reaches("failed"), stop])
+    assert.match((yield* it.job)!.failure!, /maxJournalEntries is 3/)
+    assert.deepStrictEqual(log, ["a", "b"])
+    yield* Effect.all([(yield* scenario(body)).work, it.resume, it.result])
+    assert.deepStrictEqual(log, ["a", "b", "c", "d"])
+  })
+})
+
+describe("compensations", () => {
+  const undo = <R>(self: Effect.Effect<unknown, unknown, R>) =>
+    Workflow.withCompensation(Effect.void, () => Effect.asVoid(Effect.orDie(self)))
+  const tries = (log: Array<string>, name: string, works: () => boolean) =>
+    step(
+      name,
+      Effect.suspend(() => {
+        log.push(name)
+        return works() ? Effect.void : Effect.fail(`no ${name}`)
+      })
+    )
+
+  const cases = [
+    ["a failure", {}, step("check", Effect.fail("refused"))],
+    ["a failure, if defects are not captured", { escapes: true }, step("check", Effect.fail("refused"))],
+    ["an interrupt", {}, signal("never")],
+    ["an interrupt, with SuspendOnFailure", { halts: true }, signal("never")]
+  ] as const
+  for (const [what, options, last] of cases)
+    law(`one that fails after ${what} stops the execution, and a resume repeats only that one`, function* () {
+      const log: Array<string> = []
+      let isRepaired = false
+      const refund = tries(log, "refund", () => isRepaired)
+      const card = Activity.retry(
+        tries(log, "card", () => isRepaired),
+        { times: 0 }
+      )
+      const body = Effect.all([
+        undo(logged(log, "release")),
+        undo(Effect.mapError(Activity.retry(refund, { times: 1 }), (text) => `wrapped: ${text}`)),
+        undo(Effect.catch(card, () => logged(log, "voucher"))),
+        last
+      ])
+      const it = yield* scenario(() => body, options)
+      yield* Effect.all([it.work, it.start])
+      if (what.startsWith("an interrupt")) yield* Effect.all([it.reaches("suspended"), it.interrupt])
+      yield* it.reaches("failed")
+      assert.match((yield* it.job)!.failure!, /A compensation is not done. The step "refund" .* no refund/)
+      assert.deepStrictEqual(log.splice(0), ["card", "voucher", "refund", "refund", "release"])
+      isRepaired = true
+      const exit = yield* Effect.andThen(it.resume, Effect.exit(it.result))
+      assert.deepStrictEqual(log, ["refund"])
+      assert.isTrue(what.startsWith("an interrupt") ? Exit.hasInterrupts(exit) : Exit.hasFails(exit))
+      assert.isFalse(Exit.hasDies(exit))
+    })
+
+  law("one that throws does not make a resume repeat the step that has failed before it", function* () {
+    const log: Array<string> = []
+    const left = [Effect.die("a bug")]
+    const throws = undo(Effect.suspend(() => left.shift() ?? Effect.void))
+    const pay = tries(log, "pay", () => false)
+    const it = yield* scenario(() => Effect.andThen(throws, pay))
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.resume])
+    assert.strictEqual(yield* Effect.flip(it.result), "no pay")
+    assert.deepStrictEqual(log, ["pay"])
+  })
+
+  for (const mended of ["goes on", "returns"])
+    law(`once they have begun, the execution fails although mended code ${mended}`, function* () {
+      const log: Array<string> = []
+      let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
+      const it = yield* scenario(() =>
+        Effect.all([undo(Effect.andThen(signal("back"), logged(log, "release"))), undo(logged(log, "refund")), rest])
+      )
+      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      rest = mended === "returns" ? Effect.void : logged(log, "ship")
+      const exit = yield* Effect.andThen(it.send("back"), Effect.exit(it.result))
+      assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
+    })
+
+  law("none runs if the function interrupts itself, because it is tried again", function* () {
+    const log: Array<string> = []
+    const left = [Effect.interrupt]
+    const it = yield* scenario(() =>
+      Effect.andThen(undo(logged(log, "refund")), left.shift() ?? Effect.succeed("sent"))
+    )
+    yield* it.work
+    assert.deepStrictEqual([yield* asTimePasses(it.result), log], ["sent", []])
+  })
+
+  law("an interrupt during a short sleep lets no step follow that a replay would not undo", function* () {
+    const log: Array<string> = []
+    const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
+    const charge = Workflow.withCompensation(logged(log, "charge"), refund)
+    const began = Deferred.makeUnsafe<void>()
+    const it = yield* scenario(() =>
+      Effect.all([Deferred.succeed(began, undefined), sleep("nap", 500), charge, signal("never")])
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.interrupt])
+    yield* Effect.all([it.send("back"), asTimePasses(Effect.exit(it.result))])
+    assert.deepStrictEqual(log, [])
+  })
+})
+
+describe("steps that wait for data", () => {
+  const takes = transactional("take", Effect.tap(whenPositive, counter.add(-1)))
+  const isTaken = Effect.map(counter.get, (left) => left === 0)
+
+  law("one item wakes one of many executions", function* () {
+    let runs = 0
+    const it = yield* scenario(
+      () => {
+        runs++
+        return takes
+      },
+      { concurrency: 4 }
+    )
+    const has = (delayed: number) =>
+      waitUntil(
+        `${delayed} wait`,
+        Effect.map(executions.queue("Law").counts, (all) => all.delayed === delayed && all.waiting + all.active === 0)
+      )
+    yield* it.work
+    for (let i = 0; i < 20; i++) yield* it.call(it.workflow.execute({ key: `${i}` }, { discard: true }))
+    yield* Effect.all([has(20), counter.add(1), has(19), counter.add(2), has(17)])
+    assert.deepStrictEqual([runs, yield* counter.get], [23, 0])
+  })
+
+  law("no more than `concurrency` of them are tried at a time", function* () {
+    let [trying, most] = [0, 0]
+    const slow = Effect.acquireUseRelease(
+      Effect.sync(() => (most = Math.max(most, ++trying))),
+      () => Effect.replicateEffect(Effect.yieldNow, 10),
+      () => Effect.sync(() => trying--)
+    )
+    const it = yield* scenario(() => transactional("slow", Effect.tap(whenPositive, slow)), { concurrency: 2 })
+    const all = (discard: boolean) =>
+      Effect.forEach("abcdefgh", (key) => it.call(it.workflow.execute({ key }, { discard })))
+    const allWait = Effect.map(executions.queue("Law").counts, ({ delayed }) => delayed === 8)
+    yield* Effect.all([it.work, all(true), waitUntil("all wait", allWait), counter.add(1), all(false)])
+    assert.strictEqual(most, 2)
+  })
+
+  law("one that has committed in time wins, although the next run comes after the limit", function* () {
+    const other = Deferred.makeUnsafe<void>()
+    const limit = Effect.as(sleep("limit", 1_200), "limit")
+    const it = yield* scenario((key) => (key === "a" ? race(limit, takes) : Deferred.await(other)), { concurrency: 1 })
+    const isBusy = Effect.map(executions.queue("Law").counts, ({ active }) => active === 1)
+    yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+    yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+    yield* Effect.all([counter.add(1), waitUntil("it is taken", isTaken), TestClock.adjust(1_300)])
+    yield* Deferred.succeed(other, undefined)
+    assert.strictEqual(yield* it.result, "paid")
+  })
+
+  for (const first of ["signal", "interrupt", "limit", "pause"] as const)
+    law(`one writes nothing after a ${first}, although no worker has run since`, function* () {
+      const other = Deferred.makeUnsafe<void>()
+      let tries = 0
+      const counted = transactional(
+        "take",
+        Effect.all([whenPositive, counter.add(-1), Effect.sync(() => tries++)], { discard: true })
+      )
+      const sides = race(counted, signal("go"), sleep("limit", 1_200))
+      const it = yield* scenario((key) => (key === "a" ? sides : Deferred.await(other)), { concurrency: 1 })
+      const queue = executions.queue("Law")
+      const isBusy = Effect.map(queue.counts, ({ active }) => active === 1)
+      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+      yield* { signal: it.send("go"), interrupt: it.interrupt, limit: TestClock.adjust(1_200), pause: queue.pause }[
+        first
+      ]
+      const hasTried = Effect.map(it.job, (job) => tries > 0 && job?.state === "waiting")
+      yield* Effect.all([counter.add(1), waitUntil("it has tried", hasTried), Deferred.succeed(other, undefined)])
+      if (first !== "pause") yield* Effect.exit(it.result)
+      assert.strictEqual(yield* counter.get, 1)
+    })
+
+  law("one that fails when its data has changed fails the execution", function* () {
+    const it = yield* scenario(() =>
+      transactional("pay", Effect.all([whenPositive, counter.add(5), Effect.fail("no")]))
+    )
+    yield* Effect.all([it.work, it.start, it.reaches("suspended"), counter.add(1)])
+    assert.deepStrictEqual([yield* asTimePasses(Effect.flip(it.result)), yield* counter.get], ["no", 1])
+  })
+})
+
+describe("races", () => {
+  const endless = step("endless", Effect.never)
+
+  law("a signal, a sleep, data and a child each win against a step that still runs", function* () {
+    const child = yield* scenario(() => signal("go"), { workflow: "Child" })
+    const sides = {
+      signal: signal("go"),
+      sleep: Effect.as(sleep("nap", 1_300), "woke"),
+      data: transactional("pay", whenPositive),
+      child: child.workflow.execute({ key: "a" })
+    }
+    const all = yield* Effect.forEach(Object.entries(sides), ([workflow, side]) =>
+      scenario(() => race(side, endless), { workflow })
+    )
+    for (const it of [...all, child]) yield* it.work
+    for (const it of all) yield* it.start
+    yield* child.reaches("suspended")
+    yield* Effect.all([all[0]!.send("go"), counter.add(1), child.send("go", "born")])
+    assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (it) => it.result)), ["go", "woke", "paid", "born"])
+  })
+
+  law("a signal and a sleep beside a step don't interrupt it, and count in the order of their times", function* () {
+    const log: Array<string> = []
+    const mayEnd = Deferred.makeUnsafe<void>()
+    const slow = step(
+      "slow",
+      Effect.andThen(
+        Effect.sync(() => log.push("slow")),
+        Deferred.await(mayEnd)
+      )
+    )
+    const first = Effect.tap(race(signal("late"), signal("early")), (name) => logged(log, String(name)))
+    const nap = Effect.andThen(sleep("nap", 1_500), logged(log, "woke"))
+    const it = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
+    const has = (count: number, stepMillis?: number) =>
+      waitUntil(
+        `${count} steps have run`,
+        Effect.sync(() => log.length >= count),
+        stepMillis
+      )
+    yield* Effect.all([it.work, it.start, has(1)])
+    yield* Tx.transact(Effect.all([it.send("early"), TestClock.adjust(1), it.send("late")]))
+    yield* Effect.all([has(2), has(3, 100), Deferred.succeed(mayEnd, undefined), it.result])
+    assert.deepStrictEqual(log, ["slow", "early", "woke"])
+  })
+
+  law("a signal wins against a branch that has no step", function* () {
+    const began = Deferred.makeUnsafe<void>()
+    const it = yield* scenario(() =>
+      race(signal("go"), Effect.andThen(Deferred.succeed(began, undefined), Effect.never))
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.send("go")])
+    assert.strictEqual(yield* it.result, "go")
+  })
+
+  law("the earlier of two signals wins, if both came before the race", function* () {
+    const it = yield* scenario(() => race(signal("approved"), signal("rejected")))
+    yield* Effect.all([it.send("rejected"), TestClock.adjust(1), it.send("approved"), it.work])
+    assert.strictEqual(yield* it.result, "rejected")
+  })
+
+  law("a child that has ended in time wins, although its branch asks later", function* () {
+    const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
+    const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
+    const it = yield* scenario(() => race(sleep("limit", 1_200), later))
+    const { stop } = yield* it.work
+    yield* Effect.all([
+      it.start,
+      it.reaches("suspended"),
+      stop,
+      child.work,
+      child.result,
+      TestClock.adjust(1_300),
+      it.work
+    ])
+    assert.strictEqual(yield* it.result, "born")
+  })
+
+  law("a step that waits for data writes nothing once its time limit has ended", function* () {
+    const takes = transactional("pay", Effect.tap(whenPositive, counter.add(-1)))
+    const it = yield* scenario(() => race(takes, Effect.as(sleep("limit", 1_200), "limit")))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, it.reaches("suspended"), stop, TestClock.adjust(1_300), counter.add(1), it.work])
+    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["limit", 1])
+  })
+
+  law("a signal that comes while the run suspends is not lost", function* () {
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const unwind = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
+    const it = yield* scenario(() =>
+      Effect.andThen(
+        Effect.addFinalizer(() => unwind),
+        signal("go")
+      )
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), it.send("go"), Deferred.succeed(mayEnd, undefined)])
+    assert.strictEqual(yield* it.result, "go")
+  })
+})
+
+describe("steps", () => {
+  law("a sleep of up to a second needs no replay", function* () {
+    let runs = 0
+    const it = yield* scenario(() => {
+      runs++
+      return Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))
+    })
+    yield* Effect.all([it.work, asTimePasses(it.result)])
+    assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
+  })
+
+  const buggy = step(
+    "buggy",
+    Effect.sync(function readsTheBasket() {
+      throw new TypeError("no basket")
+    })
+  )
+
+  law("a defect is logged with its step and its stack", function* () {
+    const lines: Array<string> = []
+    const logs = Logger.layer([
+      Logger.make(({ cause, message }) => void lines.push(`${String(message)} ${Cause.pretty(cause)}`))
+    ])
+    const it = yield* scenario(() => buggy)
+    yield* Effect.all([Effect.provide(it.work, logs), Effect.exit(it.result)])
+    yield* waitUntil(
+      "the end is logged",
+      Effect.sync(() => lines.length === 2)
+    )
+    assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*has ended with a defect.*no basket/s)
+  })
+
+  law("a defect that stops an execution is stored with its step and its stack", function* () {
+    const it = yield* scenario(() => buggy, { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed")])
+    assert.match(JSON.stringify(yield* executions.queue("Law").failures(it.id)), /step \\"buggy.*readsTheBasket/)
+  })
+
+  law("a transactional step whose run has lost its job commits nothing", function* () {
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const waits = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
+    const it = yield* scenario(() => transactional("add", Effect.andThen(waits, counter.add(1))))
+    yield* Effect.all([it.work, it.start, Deferred.await(began), executions.queue("Law").cancel(it.id)])
+    yield* Effect.all([Deferred.succeed(mayEnd, undefined), it.reaches("failed")])
+    assert.strictEqual(yield* counter.get, 0)
+    yield* Effect.all([it.resume, it.result])
+    assert.strictEqual(yield* counter.get, 1)
+  })
+
+  law("an interrupt stops a running execution before its next step, and an unsafe one at once", function* () {
+    const log: Array<string> = []
+    const mayEnd = Deferred.makeUnsafe<void>()
+    const slow = step("slow", Effect.andThen(counter.add(1), Deferred.await(mayEnd)))
+    const body = () =>
+      Effect.andThen(
+        Workflow.withCompensation(slow, () => logged(log, "undo")),
+        logged(log, "next")
+      )
+    const [safe, unsafe] = [yield* scenario(body), yield* scenario(body, { workflow: "Unsafe" })]
+    yield* Effect.all([safe.work, unsafe.work, safe.start, unsafe.start])
+    yield* waitUntil(
+      "both run",
+      Effect.map(counter.get, (n) => n === 2)
+    )
+    yield* Effect.all([safe.interrupt, unsafe.engine.interruptUnsafe(unsafe.workflow, unsafe.id)])
+    assert.isTrue(Exit.hasInterrupts(yield* asTimePasses(Effect.exit(unsafe.result))))
+    yield* Deferred.succeed(mayEnd, undefined)
+    assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(safe.result)))
+    assert.deepStrictEqual([log, yield* safe.job, yield* unsafe.job], [["undo"], undefined, undefined])
+  })
+
+  law("a DurableQueue hands work to a worker", function* () {
+    const squares = DurableQueue.make({
+      name: "squares",
+      payload: { n: Schema.Int },
+      success: Schema.Int,
+      idempotencyKey: ({ n }) => `${n}`
+    })
+    const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+    const it = yield* scenario(() => Effect.provideContext(DurableQueue.process(squares, { n: 7 }), queues))
+    const worker = DurableQueue.makeWorker(squares, ({ n }) => Effect.succeed(n * n))
+    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues)))])
+    assert.strictEqual(yield* it.result, 49)
+  })
+
+  law("the end of an execution is measured", function* () {
+    const it = yield* scenario(() => Effect.fail("no"), { workflow: "Measured" })
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const isMeasured = ({ attributes, id }: Metric.Metric.Snapshot) =>
+      id === "weft_workflow_millis" && attributes?.["workflow"] === "Measured" && attributes["ending"] === "failure"
+    yield* waitUntil(
+      "the metric is there",
+      Effect.map(Metric.snapshot, (all) => all.some(isMeasured))
+    )
+  })
+})

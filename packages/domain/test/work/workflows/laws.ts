@@ -1,0 +1,61 @@
+/** Runs a small program in simulated time on a distant store. */
+import { it as test } from "@effect/vitest"
+import { Clock, Effect, Logger, type Scope } from "effect"
+import { Workflow } from "effect/workflow"
+import { withLongLease } from "../../support/patience.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { Store } from "../../../src/stm/store/Store.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { openProcess, remote } from "../../support/FarStore.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { logged, type scenario, step } from "../../support/workflows/support.ts"
+
+export type Part = Effect.Effect<unknown, unknown, any>
+
+export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discard: true })
+export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
+export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
+
+export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
+  Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
+
+type Scenario = Effect.Success<ReturnType<typeof scenario>>
+
+export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
+
+/** Does what `weft workflow resume --step` does. */
+export const resumeWith = ({ call, id, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
+  call(WeftWorkflow.resume(workflow, id, { steps }))
+
+const toolsOf = (log: Array<string>) => {
+  const note = (text: string) => Effect.sync(() => void log.push(text))
+  return {
+    log,
+    note,
+    does: (name: string) => logged(log, name),
+    slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
+    undone: (self: Part, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
+    counts: { calls: 0 }
+  }
+}
+
+export const law = (
+  name: string,
+  body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>
+) =>
+  test(name, () => {
+    const [server, tools] = [remote(MemoryBackend.make()), toolsOf([])]
+    const count = Effect.sync(() => tools.counts.calls++)
+    const opened = openProcess({
+      ...server,
+      read: (request) => Effect.andThen(count, server.read(request)),
+      commit: (requests) => Effect.andThen(count, server.commit(requests))
+    })
+    return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
+      Effect.timeout("1 hour"),
+      Effect.scoped,
+      withLongLease,
+      Effect.provide(Logger.layer([])),
+      (self) => new Sim().run(self)
+    )
+  })

@@ -1,0 +1,47 @@
+/** The guide's recipe for many signals counts exactly the payments that it has accepted, whenever its worker runs. */
+import { assert } from "@effect/vitest"
+import { Effect, Option, Schema } from "effect"
+import * as DSet from "../../../src/data/collections/DSet.ts"
+import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { scenario, sleep, transactional } from "../../support/workflows/support.ts"
+import { aWhile, law } from "./laws.ts"
+
+const payments = DMap.make("payments", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Schema.Int })
+const closed = DSet.make("closed", { value: Schema.String })
+const limitMillis = 10_000
+
+const pay = Tx.fn("pay")(function* (id: string) {
+  if (yield* closed.has(id)) return false
+  yield* payments.set([id, (yield* payments.keys({ prefix: [id] })).length], 1)
+  return true
+})
+
+const invoice = (id: string) => {
+  const payment = (number: number) =>
+    transactional(
+      `payment ${number}`,
+      Effect.flatMap(payments.get([id, number]), (it) => Tx.check(Option.isSome(it)))
+    )
+  const untilPaid = Effect.forEach([0, 1, 2, 3, 4, 5, 6, 7], payment)
+  const count = Effect.map(payments.keys({ prefix: [id] }), ({ length }) => length)
+  const close = transactional("close", Effect.andThen(closed.add(id), count))
+  return Effect.andThen(Effect.raceFirst(untilPaid, sleep("limit", limitMillis)), close)
+}
+
+law("payments that came in time count, although no worker ran before the limit", function* () {
+  const it = yield* scenario(invoice)
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, pay("a"), aWhile, stop])
+  yield* Effect.all([pay("a"), pay("a"), pay("b")], { concurrency: 3 })
+  yield* Effect.all([Effect.sleep(limitMillis), it.work])
+  assert.deepStrictEqual([yield* it.result, yield* pay("a")], [3, false])
+})
+
+law("each payment around the limit either counts or is refused", function* () {
+  const it = yield* scenario(invoice)
+  yield* Effect.all([it.work, it.start])
+  const around = (millis: number) => Effect.delay(pay("a"), limitMillis + millis)
+  const answers = yield* Effect.forEach([-50, 0, 10, 20, 30, 40, 2_000], around, { concurrency: "unbounded" })
+  assert.deepStrictEqual([answers[0], answers.at(-1), yield* it.result], [true, false, answers.filter(Boolean).length])
+})

@@ -1,0 +1,145 @@
+/** Code that Weft knows to be wrong stops its execution. The advice mends it, and an interrupt ends it. */
+import { assert } from "@effect/vitest"
+import { Duration, Effect, Logger, Schedule, Schema } from "effect"
+import { RateLimiterStore } from "effect/persistence/RateLimiter"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
+import * as Coordination from "../../../src/data/coordination/Coordination.ts"
+import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
+import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
+import * as Lock from "../../../src/data/locks/Lock.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, fails, law, type Part } from "./laws.ts"
+
+const counter = DCounter.make("counter")
+const queue = DQueue.make("queue", { value: Schema.Int })
+const latch = Coordination.latch("latch", { count: 1 })
+const adds = counter.add(1)
+const twice = (part: Part) => all(part, part)
+const nothing = step("nothing", Effect.void)
+
+const takeToken = RateLimiterStore.use((it) =>
+  it.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
+)
+
+const onlyInSteps: Record<string, Part> = {
+  "a lock": Lock.write("/a").withLock(adds),
+  "a lock in a scope": all(Lock.write("/a").scoped, adds),
+  "a local lock": LocalLock.make("local").write("/a").withLock(adds),
+  "a permit": Coordination.semaphore("permits", { permits: 1 }).take().withLock(adds),
+  "an election": Coordination.election("leader").lead(() => adds),
+  "a leased take": queue.process(() => adds),
+  "a take": all(queue.take, adds),
+  "a write": adds,
+  "a transaction whose error is ignored": Effect.ignore(Tx.transact(adds)),
+  "Tx.outside": Tx.outside(adds),
+  "a latch": all(latch.countDown(), adds)
+}
+for (const [what, part] of Object.entries(onlyInSteps))
+  law(`${what} stops the execution, until it is in a step`, function* () {
+    let code = part
+    const it = yield* scenario(() => all(counter.get, code))
+    yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
+    assert.match((yield* it.job)!.failure!, /lock|permit|election|leased/.test(what) ? /asks for/ : /writes to a store/)
+    assert.deepStrictEqual([yield* it.state, yield* counter.get], ["failed", 0])
+    assert.deepStrictEqual([yield* queue.size, yield* latch.count], [1, 1])
+    code = step("inside", Effect.asVoid(part))
+    yield* Effect.all([it.resume, it.result])
+    assert.strictEqual(yield* counter.get, 1)
+  })
+
+const mistakes: Record<string, readonly [Part, RegExp]> = {
+  "a lock": [Lock.write("/a").withLock(nothing), /outside a step/],
+  "a rate limiter": [Effect.provide(takeToken, WeftRateLimiter.layerStore()), /writes to a store/],
+  "a wait under the lock of a step": [step("outer", Lock.write("/a").withLock(signal("go"))), /which has taken/],
+  "a compensation inside a step": [
+    step(
+      "outer",
+      Workflow.withCompensation(nothing, () => Effect.void)
+    ),
+    /Move withCompensation out/
+  ],
+  "a repeated step": [twice(nothing), /the step "nothing" twice/],
+  "a step inside its namesake": [step("nothing", nothing), /twice/],
+  "one step side by side": [beside(nothing, nothing), /twice/],
+  "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry by Activity.retry/],
+  "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
+  "a repeated race": [twice(race(Effect.void)), /the race "race" twice/],
+  "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
+}
+for (const [what, [part, message]] of Object.entries(mistakes))
+  law(`${what} stops the execution, and an interrupt undoes it`, function* ({ does, log, undone }) {
+    const it = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)!.failure!, message)
+    assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
+    yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+    assert.deepStrictEqual(log, ["charge", "refund"])
+  })
+
+law("a loop that is mended as its error says charges no round twice", function* ({ log, note }) {
+  let nameOf = (_: number) => "charge"
+  const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
+  yield* Effect.all([it.work, it.start, aWhile])
+  nameOf = (i) => (i === 0 ? "charge" : `charge ${i}`)
+  yield* Effect.all([it.resume, it.result])
+  assert.deepStrictEqual(log, ["0", "1"])
+})
+
+const insideRetry: Record<string, (index: string, work: Part) => Part> = {
+  "a time limit": (index, work) =>
+    DurableDeferred.raceAll({
+      name: `race${index}`,
+      success: Schema.Any,
+      error: Schema.Any,
+      effects: [step("work", work), Effect.andThen(sleep(`limit${index}`, 500), Effect.fail("late"))]
+    }),
+  "a retry": (index, work) => Activity.retry(step(`work${index}`, work), { schedule: Schedule.spaced(200), times: 1 })
+}
+for (const [what, inner] of Object.entries(insideRetry))
+  law(`the advice mends ${what} inside a retry`, function* () {
+    let [isMended, calls] = [false, 0]
+    const failures = what === "a retry" ? 3 : 2
+    const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))
+    const attempt = Activity.CurrentAttempt.use((n) => inner(isMended && n > 1 ? ` ${n}` : "", work))
+    const it = yield* scenario(() => Activity.retry(attempt, { times: 2 }))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)!.failure!, /twice.*Activity.CurrentAttempt/)
+    isMended = true
+    yield* Effect.all([it.resume, it.result])
+    assert.strictEqual(calls, failures + 1)
+  })
+
+law(
+  "an unknown id is a defect for a caller, but not in a workflow, whose replay may come after the expiry",
+  function* () {
+    const other = yield* scenario(() => nothing, { workflow: "Other" })
+    const it = yield* scenario(() => other.workflow.interrupt("a"))
+    for (const unknown of [other.resume, other.interrupt])
+      assert.match(String(yield* Effect.exit(unknown)), /has no execution/)
+    yield* Effect.all([it.work, it.result, it.resume, it.interrupt])
+  }
+)
+
+law("the log says once that a failed execution waits, and has no advice for jobs", function* ({ log }) {
+  const it = yield* scenario(() => fails, { halts: true })
+  const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
+  yield* Effect.all([Effect.provide(it.work, logger), it.start, aWhile])
+  assert.lengthOf(log, 1)
+  assert.match(log[0]!, /waits to be resumed or interrupted/)
+})
+
+law("finalizers may share the names of their steps and backoffs", function* ({ log, note }) {
+  const cancel = (i: number) =>
+    step(
+      "cancel",
+      Effect.flatMap(Activity.CurrentAttempt, (n) => (n === 1 ? Effect.fail("busy") : note(`${i}`)))
+    ).pipe(Activity.retry({ schedule: Schedule.spaced("2 minutes") }), Effect.orDie)
+  const it = yield* scenario(() =>
+    all(...[1, 2, 3].map((i) => Workflow.withCompensation(Effect.void, () => cancel(i))), fails)
+  )
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["3", "2", "1"])
+})

@@ -1,0 +1,162 @@
+/** When a name may come twice. A workflow that is refused goes on after the rewrite that its error shows. */
+import { assert } from "@effect/vitest"
+import { Effect, Fiber, Schema } from "effect"
+import { Activity, DurableDeferred } from "effect/workflow"
+import * as Coordination from "../../../src/data/coordination/Coordination.ts"
+import * as Lock from "../../../src/data/locks/Lock.ts"
+import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, law, type Part } from "./laws.ts"
+
+const inRace = (wait: Part, i: number) =>
+  DurableDeferred.raceAll({
+    name: `round ${i}`,
+    success: Schema.Any,
+    error: Schema.Any,
+    effects: [wait, sleep(`limit ${i}`, 60_000)]
+  })
+
+const places: Record<string, (wait: Part, i: number) => Part> = {
+  "the function": (wait) => wait,
+  "a fork": (wait) => Effect.flatMap(Effect.forkChild(wait), Fiber.join),
+  "a race": (wait, i) => Effect.raceFirst(wait, sleep(`limit ${i}`, 60_000)),
+  "a durable race": inRace,
+  "a step": (wait, i) => step(`wait ${i}`, wait),
+  "a race in a step": (wait, i) => step(`wait ${i}`, inRace(wait, i)),
+  "the second attempt of a retry": (wait, i) =>
+    Activity.retry(
+      Activity.CurrentAttempt.use((n) => (i === 0 && n === 1 ? Effect.fail("busy") : wait)),
+      { times: 1 }
+    )
+}
+for (const [where, place] of Object.entries(places)) {
+  for (const suspends of [false, true])
+    law(`a loop gets a signal once in ${where}${suspends ? ", also after a replay" : ""}`, function* ({ does, log }) {
+      let nameOf = (_: number) => "payment"
+      const round = (i: number) =>
+        all(place(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
+      const it = yield* scenario(() => all(round(0), round(1)))
+      yield* Effect.all([it.work, it.start, it.send("payment"), aWhile, it.resume, aWhile])
+      assert.match((yield* it.job)!.failure!, /received the signal "payment" already.*add the index/)
+      nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
+      yield* Effect.all([it.resume, aWhile])
+      assert.deepStrictEqual([yield* it.state, log], ["suspended", ["book 0"]])
+      yield* Effect.all([it.send("payment 1"), it.result])
+      assert.deepStrictEqual(log, ["book 0", "book 1"])
+    })
+
+  law(`parallel branches each get a signal in ${where}, one long after the other`, function* () {
+    const late = all(sleep("nap", 5_000), place(signal("go"), 1))
+    const it = yield* scenario(() => all(beside(place(signal("go"), 0), late), sleep("rest", 5_000)))
+    yield* Effect.all([it.work, it.start, it.send("go"), it.result])
+  })
+}
+
+law("a loop may wait for one signal until it has come", function* ({ log, note }) {
+  const round = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
+  const it = yield* scenario(() => all(...[0, 1].map((i) => Effect.tap(round(i), (end) => step(`${i}`, note(end))))))
+  yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), it.result])
+  assert.deepStrictEqual(log, ["day", "cancel"])
+})
+
+for (const [seconds, expected] of [
+  [8, "b"],
+  [12, "late"]
+] as const)
+  law(`two races share one deadline of 10 seconds, and the second signal comes after ${seconds}`, function* ({ does }) {
+    const limit = Effect.as(sleep("limit", 10_000), "late")
+    const first = all(Effect.raceFirst(signal("a"), limit), does("ask b"))
+    const it = yield* scenario(() => Effect.andThen(first, Effect.raceFirst(signal("b"), limit)))
+    yield* Effect.all([it.work, it.start, Effect.delay(it.send("a"), 5_000)])
+    yield* Effect.delay(it.send("b"), (seconds - 5) * 1_000)
+    assert.strictEqual(yield* it.result, expected)
+  })
+
+interface Rewrite {
+  readonly refused: Part
+  readonly advice: string
+  readonly mended: Part
+  /** The work of both versions together. */
+  readonly work: ReadonlyArray<string>
+}
+
+const retry = (self: Part) => Activity.retry(self, { times: 3 })
+const permit = Coordination.semaphore("permits", { permits: 2 }).take()
+
+/** `work` logs its name, and fails in the first so many attempts. */
+const rewrites: Record<string, (work: (name: string, failures?: number) => Part) => Rewrite> = {
+  "a wait after a released lock": (work) => ({
+    refused: step("call", all(Lock.write("/token").withLock(Effect.void), signal("hook"))),
+    advice: "Effect.andThen(stepWithLock, wait)",
+    mended: Effect.andThen(step("call", Lock.write("/token").withLock(work("call"))), signal("hook")),
+    work: ["call"]
+  }),
+  "a retry under a permit": (work) => ({
+    refused: step("call", permit.withLock(retry(step("inner", work("call", 1))))),
+    advice: "Activity.retry(stepWithLock, { times: 3 })",
+    mended: retry(step("call", permit.withLock(work("call", 1)))),
+    work: ["call", "call"]
+  }),
+  "a wait for a signal after a race for it": (work) => {
+    const approved = (hook: Part) =>
+      all(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
+    return {
+      refused: approved(signal("hook")),
+      advice: "fork the wait once",
+      mended: Effect.flatMap(Effect.forkChild(signal("hook")), (fiber) => approved(Fiber.join(fiber))),
+      work: ["ship"]
+    }
+  },
+  "one deadline in parallel races": (work) => {
+    const races = (limit: Part) =>
+      all(beside(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
+    return {
+      refused: races(sleep("limit", 10_000)),
+      advice: "fork the wait once",
+      mended: Effect.flatMap(Effect.forkChild(sleep("limit", 10_000)), (fiber) => races(Fiber.join(fiber))),
+      work: ["close"]
+    }
+  },
+  "one step in two branches": (work) => {
+    const [user, a, b] = [step("user", work("user")), step("a", work("a")), step("b", work("b"))]
+    return {
+      refused: beside(all(user, a), all(user, b)),
+      advice: "Effect.flatMap(step, rest)",
+      mended: Effect.flatMap(user, () => beside(a, b)),
+      work: ["user", "a", "b"]
+    }
+  },
+  "a retry inside a retry": (work) => {
+    const inner = (name: string) => all(retry(step(name, work("download"))), step("upload", work("upload", 1)))
+    return {
+      refused: retry(inner("download")),
+      advice: "to the later names, or the outer Activity.CurrentAttempt",
+      mended: retry(Activity.CurrentAttempt.use((n) => inner(n === 1 ? "download" : `download ${n}`))),
+      work: ["download", "upload", "download", "upload"]
+    }
+  },
+  "a retry inside a retry, whose result can stay,": (work) => {
+    const [download, upload] = [retry(step("download", work("download"))), step("upload", work("upload", 1))]
+    return {
+      refused: retry(all(download, upload)),
+      advice: "Effect.flatMap(step, rest)",
+      mended: Effect.flatMap(download, () => retry(upload)),
+      work: ["download", "upload", "upload"]
+    }
+  }
+}
+for (const [what, rewriteOf] of Object.entries(rewrites))
+  law(`${what} goes on after the rewrite that its error shows`, function* ({ log, note }) {
+    const { advice, mended, refused, work } = rewriteOf((name, failures = 0) =>
+      Effect.andThen(
+        note(name),
+        Activity.CurrentAttempt.use((n) => (n > failures ? Effect.void : Effect.fail("down")))
+      )
+    )
+    let code = refused
+    const it = yield* scenario(() => code)
+    yield* Effect.all([it.work, it.start, it.send("hook"), aWhile])
+    assert.include((yield* it.job)!.failure!, advice)
+    code = mended
+    yield* Effect.all([it.resume, it.result])
+    assert.deepStrictEqual(log, work)
+  })

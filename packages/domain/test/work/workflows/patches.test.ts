@@ -1,0 +1,127 @@
+/** `patched` lets an execution skip a new step for its past, and only for that. */
+import { assert } from "@effect/vitest"
+import { Effect, Schema } from "effect"
+import { DurableClock, DurableDeferred } from "effect/workflow"
+import * as DSet from "../../../src/data/collections/DSet.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import type { Next } from "../../../src/work/workflows/operations/patches.ts"
+import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { logged, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, law, type Part } from "./laws.ts"
+
+const added = (log: Array<string>, name: string, before: Next): Part =>
+  Effect.when(logged(log, name), patched(name, { before }))
+
+const rounds = (round: (i: number) => Part) => Effect.forEach([1, 2, 3], round, { discard: true })
+
+const open = DSet.make("open", { value: Schema.Int })
+const schemas = { success: Schema.String, error: Schema.Never }
+
+/** Each of these waits for 10 seconds, or until the test opens its round. */
+const successors: Record<string, readonly [keyof Next, (name: string, i: number) => Part]> = {
+  "a sleep": ["sleep", (name) => sleep(name, 10_000)],
+  "a signal": ["signal", (name) => signal(name)],
+  "a step that waits for data": ["step", (name, i) => transactional(name, Effect.flatMap(open.has(i), Tx.check))],
+  "a step that waits for a signal": ["step", (name) => step(name, signal(name))],
+  "a race": ["race", (name) => DurableDeferred.raceAll({ name, ...schemas, effects: [signal(name)] })]
+}
+
+for (const [what, [kind, wait]] of Object.entries(successors))
+  law(`a step that is added to a loop before ${what} runs only in later rounds`, function* ({ log }) {
+    let isNew = false
+    const it = yield* scenario(() =>
+      rounds((i) => all(isNew ? added(log, `mail ${i}`, { [kind]: `next ${i}` }) : Effect.void, wait(`next ${i}`, i)))
+    )
+    const pass = (i: number) => all(it.send(`next ${i}`), open.add(i), Effect.sleep(8_000))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, aWhile, pass(1), stop])
+    isNew = true
+    yield* Effect.all([it.work, it.resume, aWhile])
+    assert.deepStrictEqual(log, [])
+    yield* Effect.all([pass(2), it.resume, aWhile, pass(3), it.result])
+    assert.deepStrictEqual(log, ["mail 3"])
+  })
+
+law(
+  "a finished step, a child and a sleep in the worker have begun, and a signal that has arrived has not",
+  function* ({ log }) {
+    const child = yield* scenario(() => Effect.void, { workflow: "Child" })
+    let isNew = false
+    const at = (before: Next, part: Part) =>
+      all(isNew ? added(log, `before ${Object.keys(before)}`, before) : Effect.void, part)
+    const it = yield* scenario(() =>
+      all(
+        at({ step: "late" }, step("late", Effect.void)),
+        at({ child: child.id }, child.workflow.execute({ key: "a" })),
+        at({ sleep: "nap" }, DurableClock.sleep({ name: "nap", duration: 5, inMemoryThreshold: 10 })),
+        signal("go"),
+        at({ signal: "late" }, signal("late"))
+      )
+    )
+    yield* Effect.all([it.work, child.work, it.start, it.send("late"), aWhile])
+    isNew = true
+    yield* Effect.all([it.send("go"), it.result])
+    assert.deepStrictEqual(log, ["before signal"])
+  }
+)
+
+law("a name may end like that of a compensation's step", function* ({ log }) {
+  let isNew = false
+  const names = ["", "wait (for Ada)", "wait (for step 2)", "wait (for Bob)"]
+  const it = yield* scenario(() =>
+    rounds((i) => all(isNew ? added(log, `mail ${i}`, { sleep: names[i] }) : Effect.void, sleep(names[i]!, 10_000)))
+  )
+  yield* Effect.all([it.work, it.start, Effect.sleep(15_000)])
+  isNew = true
+  yield* it.result
+  assert.deepStrictEqual(log, ["mail 3"])
+})
+
+law("each replay gets the first answer, and a wait of the same run does not count", function* ({ note, log }) {
+  const answer = Effect.flatMap(patched("new", { before: { sleep: "nap" } }), (runs) => note(`${runs}`))
+  const it = yield* scenario(() => beside(sleep("nap", 5_000), all(step("first", Effect.void), answer)))
+  yield* Effect.all([it.work, it.result])
+  assert.deepStrictEqual(log, ["true", "true"])
+})
+
+for (const sees of ["both", "only the second"] as const)
+  for (const place of ["before", "after"] as const)
+    law(`an execution that sees ${sees} of two deploys skips a step ${place} the first one`, function* ({ log }) {
+      let middle = (_: number): Part => Effect.void
+      const it = yield* scenario(() => rounds((i) => all(middle(i), signal(`go ${i}`))))
+      yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
+      const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))
+      if (sees === "both") yield* Effect.all([it.resume, aWhile])
+      middle = (i) =>
+        place === "before"
+          ? all(added(log, `b ${i}`, { step: `a ${i}`, signal: `go ${i}` }), first(i))
+          : all(first(i), added(log, `b ${i}`, { signal: `go ${i}` }))
+      yield* Effect.all([it.send("go 2"), aWhile, it.send("go 3"), it.result])
+      assert.deepStrictEqual(log, place === "before" ? ["b 3", "a 3"] : ["a 3", "b 3"])
+    })
+
+for (const sees of [true, false])
+  law(`a second step names only the first, which the execution has ${sees ? "seen" : "missed"}`, function* ({ log }) {
+    let middle = (_: number): Part => Effect.void
+    const it = yield* scenario(() => rounds((i) => all(middle(i), signal(`go ${i}`))))
+    yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
+    const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))
+    if (sees) yield* Effect.all([it.resume, aWhile])
+    middle = (i) => all(added(log, `b ${i}`, { step: `a ${i}` }), first(i))
+    yield* Effect.all([it.send("go 2"), it.send("go 3"), aWhile])
+    if (sees) return assert.deepStrictEqual(log, ["b 3", "a 3"])
+    assert.include((yield* it.job)!.failure, "also name the signal go 1")
+    middle = (i) => all(added(log, `b ${i}`, { step: `a ${i}`, signal: `go ${i}` }), first(i))
+    yield* Effect.all([it.resume, it.result])
+    assert.deepStrictEqual(log, ["b 1", "b 3", "a 3"])
+  })
+
+for (const [advice, before] of [
+  ["Add the index of the loop", (i: number) => ({ sleep: `nap ${i}` })],
+  ["Name a step, a sleep or a wait", () => ({})]
+] as const)
+  law(`a wrong call is refused: ${advice}`, function* () {
+    const it = yield* scenario(() => rounds((i) => patched("mail", { before: before(i) })))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.include((yield* it.job)!.failure, advice)
+  })

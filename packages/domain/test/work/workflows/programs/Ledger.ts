@@ -1,0 +1,64 @@
+/** What programs and their operator have done. No fact comes from the journal. */
+import { Schema } from "effect"
+import * as DSet from "../../../../src/data/collections/DSet.ts"
+
+export type What =
+  // A run begins. Its value is the payload. Or it comes to a node that a deploy has changed.
+  | ("runs" | "differs")
+  // A run comes to a node, or leaves it.
+  | ("enters" | "returns" | "throws" | "stops")
+  // A run has got a lock.
+  | "locks"
+  // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the round.
+  | ("mails" | "skips" | "sleeps" | "wakes")
+  // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
+  | ("begins" | "does" | "fails" | "leaks")
+  // The operator has done something.
+  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names")
+  // The operator has seen an execution in a state.
+  | ("halted" | "ended" | "stalled" | "hangs" | "spins")
+
+export interface Fact {
+  readonly what: What
+  /** Tells an execution from the earlier ones with its key. */
+  readonly life: string
+  readonly run?: string
+  readonly node?: number
+  readonly attempt?: number
+  readonly value?: string
+}
+
+export interface Event extends Fact {
+  /** In milliseconds. All processes have the same clock, and it never gives a time twice. */
+  readonly at: number
+}
+
+/** How a process writes into the ledger. */
+export interface Writer {
+  readonly now: () => number
+  /** Returns a word that no process has had before. */
+  readonly unique: () => string
+  readonly note: (fact: Fact) => void
+}
+
+/** Transactions write their events here, as JSON. So an event is in the ledger only if its transaction has committed. */
+export const committed = DSet.make("committed", { value: Schema.String })
+
+export const merge = (noted: ReadonlyArray<Event>, lines: ReadonlyArray<string>): ReadonlyArray<Event> =>
+  [...noted, ...lines.map((line): Event => JSON.parse(line))].sort((a, b) => a.at - b.at)
+
+export const printEvents = (events: ReadonlyArray<Event>): string =>
+  events
+    .map(({ at, attempt = 1, life, node, run, value, what }) =>
+      [
+        at.toFixed(1).padStart(8),
+        life,
+        run && `run ${run}`,
+        node && `#${node}/${attempt}`,
+        what,
+        what !== "runs" && value
+      ]
+        .filter(Boolean)
+        .join(" ")
+    )
+    .join("\n")

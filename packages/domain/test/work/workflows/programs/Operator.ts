@@ -1,0 +1,154 @@
+/** Starts a program, sends its signals and data, and resumes or interrupts what has failed, until all its executions have ended. */
+import { Effect, Layer } from "effect"
+import * as PersistedQueue from "effect/persistence/PersistedQueue"
+import { DurableDeferred } from "effect/workflow"
+import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
+import * as inspect from "../../../../src/work/workflows/inspect.ts"
+import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
+import { maxFlawMillis } from "./generate.ts"
+import { data, payloadOf, signalOf, type Start, workflowOf } from "./interpret.ts"
+import type { Writer } from "./Ledger.ts"
+import { is, isChild, nameOf, type Node, ownNodes, type Scenario } from "./Program.ts"
+
+export const engine = (options?: WeftWorkflow.Options) =>
+  Layer.merge(
+    WeftWorkflow.layer(options),
+    Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore({ grace: options?.grace }))
+  )
+
+const [undoing, halting] = inspect.among(["workflow/journal", "workflow/runs/Undoing", "workflow/runs/Halting"])
+
+type Address = Pick<Start, "key" | "halts">
+
+const idOf = ({ halts, key }: Address) => workflowOf(halts).executionId({ key, json: "" })
+
+const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
+  ownNodes(program)
+    .filter(isChild)
+    .flatMap(({ halts = false, id, parts }) => [
+      { key: `${key}/${id}`, halts },
+      ...childrenOf(`${key}/${id}`, parts[0]!)
+    ])
+
+/** After so many resumes, the operator gives an execution up and interrupts it. */
+const maxResumes = 2
+
+export class Operator {
+  private readonly ledger: Writer
+  private readonly root: Start
+  /** How often each life has halted. */
+  private readonly halts = new Map<string, number>()
+  private readonly served = new Set<string>()
+  private readonly ended = new Set<string>()
+
+  constructor(ledger: Writer, scenario: Scenario, life: string) {
+    const { halts = false, program, seed } = scenario
+    this.ledger = ledger
+    this.root = { key: `${seed}`, life, place: life, program, halts, since: ledger.now() }
+  }
+
+  start() {
+    const root = this.root
+    return Effect.andThen(workflowOf(root.halts).execute(payloadOf(root), { discard: true }), this.serve(root))
+  }
+
+  interrupt(start: Start = this.root) {
+    return Effect.gen({ self: this }, function* () {
+      this.ledger.note({ what: "interrupting", life: start.life })
+      yield* workflowOf(start.halts).interrupt(yield* idOf(start))
+      this.ledger.note({ what: "interrupted", life: start.life })
+    })
+  }
+
+  resume(start: Start = this.root, steps?: ReadonlyArray<string>) {
+    return Effect.flatMap(idOf(start), (id) => {
+      this.ledger.note({ what: "resuming", life: start.life })
+      // The state may have changed since the operator has looked, and a resume at a random time may be needless.
+      const resume = WeftWorkflow.resume(workflowOf(start.halts), id, { steps })
+      return Effect.catchReason(resume, "StoreError", "InvalidInput", () => Effect.void)
+    })
+  }
+
+  /** Returns the executions of the program that exist. Parents come first, so none has ended with a child that is missing. */
+  executions() {
+    return Effect.gen({ self: this }, function* () {
+      const found = []
+      for (const address of [this.root, ...childrenOf(this.root.key, this.root.program)]) {
+        const shown = yield* inspect.show(address.halts ? halting! : undoing!, yield* idOf(address))
+        if (shown?.payload)
+          found.push({ ...shown, start: JSON.parse((shown.payload as { json: string }).json) as Start })
+      }
+      return found
+    })
+  }
+
+  /** Looks after each execution once. Returns whether all have ended. */
+  tend() {
+    return Effect.gen({ self: this }, function* () {
+      const found = yield* this.executions()
+      for (const it of found) {
+        const { life, place, since } = it.start
+        if (!this.served.has(place)) yield* this.serve(it.start)
+        if ("outcome" in it) {
+          if (!this.ended.has(life)) this.ledger.note({ what: "ended", life, value: it.outcome })
+          this.ended.add(life)
+        } else if (it.state === "failed" && this.ledger.now() > since + maxFlawMillis / 2) {
+          this.ledger.note({ what: "halted", life, value: `${it.failure}` })
+          yield* this.repair(it.start, it.id, `${it.failure}`, it.steps)
+        }
+      }
+      return found.every(({ state }) => state === "ended")
+    })
+  }
+
+  /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
+  private repair(start: Start, id: string, failure: string, steps: ReadonlyArray<string> = []) {
+    return Effect.gen({ self: this }, function* () {
+      const [{ life }, found] = [start, start.halts ? halting! : undoing!]
+      const halts = this.halts.get(life) ?? 0
+      this.halts.set(life, halts + 1)
+      if (failure.includes("interrupt the execution by force")) {
+        this.ledger.note({ what: "interrupting", life })
+        return yield* inspect.stop(found, id, "abort")
+      }
+      if (halts === maxResumes) return yield* this.interrupt(start)
+      const name = /"none"|--step none/.test(failure)
+        ? "none"
+        : /name it.*planned </.test(failure)
+          ? steps.at(-2)
+          : undefined
+      if (name !== undefined) this.ledger.note({ what: "names", life, value: name })
+      yield* this.resume(start, steps.length === 0 ? undefined : [name ?? "none"])
+    })
+  }
+
+  /** Notes the executions that have not ended. */
+  giveUp() {
+    return Effect.map(this.executions(), (found) => {
+      for (const it of found) {
+        if ("outcome" in it) continue
+        const value = `${it.state} ${it.failure ?? JSON.stringify(it.waitsFor)}`
+        this.ledger.note({ what: it.state === "stalled" ? "stalled" : "hangs", life: it.start.life, value })
+      }
+    })
+  }
+
+  /** Sends each signal and each piece of data once, at its time. It sends nothing again to a child that starts again. */
+  private serve(start: Start) {
+    const { halts, life, place, program } = start
+    this.served.add(place)
+    const send = Effect.fnUntraced({ self: this }, function* (node: Node) {
+      if (node.comes === "never") return
+      yield* Effect.sleep(node.comes ?? 0)
+      const token = DurableDeferred.tokenFromExecutionId(signalOf(node), {
+        workflow: workflowOf(halts),
+        executionId: yield* idOf(start)
+      })
+      if (is(node, "data")) yield* data.add([place, node.id])
+      else yield* DurableDeferred.succeed(signalOf(node), { token, value: nameOf(node) })
+      this.ledger.note({ what: "sent", life, node: node.id })
+    })
+    const awaited = ownNodes(program).filter((node) => is(node, "signal", "asking", "data"))
+    return Effect.forEach(awaited, (node) => Effect.forkScoped(send(node)))
+  }
+}

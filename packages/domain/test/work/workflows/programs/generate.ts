@@ -1,0 +1,207 @@
+/** Makes a random scenario from a seed. */
+import { Prng } from "../../../../testing/Prng.ts"
+import { allNodes, type Change, type Flaw, type Incident, is, type Kind, type Node, type Scenario } from "./Program.ts"
+
+/** No flaw with `until` lasts longer, in milliseconds. */
+export const maxFlawMillis = 4_000
+
+/** What is around a node. Retries don't nest, because Effect then repeats nothing. */
+interface Place {
+  readonly inRetry?: boolean
+  readonly inLimit?: boolean
+}
+
+const leaves: ReadonlyArray<Kind> = ["step", "transaction", "data", "asking", "item", "signal", "sleep"]
+const lists: ReadonlyArray<Kind> = ["sequence", "all", "all", "durableRace", "race", "raceFirst"]
+const wrappers: ReadonlyArray<Kind> = ["limit", "limit", "retry", "child", "child", "discarded", "detached"]
+const handled: ReadonlyArray<Kind> = ["wrap", "compensate", "catch", "catchCause", "onError", "ensuring"]
+const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
+
+class Programs {
+  private readonly random: Prng
+  /** Each program uses only some kinds, so that these meet each other often. */
+  private readonly leaves: ReadonlyArray<Kind>
+  private readonly branches: ReadonlyArray<Kind>
+  private readonly mistakes: ReadonlyArray<Kind>
+  private nodes = 0
+
+  constructor(random: Prng) {
+    this.random = random
+    this.leaves = ["step", "transaction", ...leaves.filter(() => random.chance(0.6))]
+    this.branches = ["sequence", ...[...lists, ...wrappers, ...handled].filter(() => random.chance(0.4))]
+    this.mistakes = mistakes.filter(() => random.chance(0.06))
+  }
+
+  /** A wait after the rest causes a replay, and a failure shows what is undone. */
+  program(size: number, place: Place = {}): Node {
+    const random = this.random
+    const parts = random.chance(0.3) ? [this.tree(1, place)] : []
+    parts.push(this.tree(size, place))
+    if (random.chance(0.4)) parts.push(this.leaf(random.pick(["sleep", "signal", "transaction"]), place))
+    if (random.chance(0.3)) parts.push(this.node("fail"))
+    return parts.length === 1 ? parts[0]! : this.node("sequence", parts)
+  }
+
+  /** A child fails for a while, after some work and before more. So its parent is resumed. */
+  family(size: number): Node {
+    const random = this.random
+    const fails = this.node("step", [], { flaw: { kind: "error", until: random.pick([1_500, maxFlawMillis]) } })
+    const work = this.tree(size, {})
+    const first = this.node(random.chance(0.7) ? "sequence" : "all", [work, fails])
+    const own = this.node("sequence", [this.tree(1, {}), first, this.tree(1, {})])
+    const child = this.node("child", [random.chance(0.2) ? this.family(size - 2) : own])
+    return random.chance(0.2) ? this.node("wrap", [child, this.node("step")]) : child
+  }
+
+  /** Together, these steps take longer than the grace of a worker. */
+  afterSlowSteps(rest: Node): Node {
+    return this.node("sequence", [...[2_500, 2_500].map((millis) => this.node("step", [], { millis })), rest])
+  }
+
+  /** A deploy will add a step to this loop. */
+  withLoop(rest: Node): Node {
+    const loop = this.node("rounds", [], { millis: this.random.pick([1_200, 2_500]) })
+    return this.node(this.random.pick(["sequence", "all"]), [loop, rest])
+  }
+
+  private node(kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node {
+    return { kind, id: ++this.nodes, parts, ...options }
+  }
+
+  /** Times are often close to each other, so that races are tight. */
+  private millis(): number {
+    return this.random.pick([1, 1, 200, 1_200, 1_200, 2_500]) + this.random.below(40)
+  }
+
+  private flaw(kind: Kind, { inRetry }: Place): Flaw {
+    const random = this.random
+    const until = random.pick([300, 1_500, maxFlawMillis])
+    if (random.chance(0.2)) return { kind: random.chance(0.5) || kind === "item" ? "outage" : "interrupt", until }
+    const end = random.pick([{}, { until }, inRetry ? { attempts: random.between(1, 2) } : { until }])
+    return { kind: random.chance(0.8) ? "error" : "defect", ...end }
+  }
+
+  private leaf(kind: Kind, place: Place): Node {
+    const random = this.random
+    if (kind === "sleep")
+      return this.node(kind, [], { millis: this.millis(), ...(random.chance(0.2) && { inMemory: true }) })
+    if (kind === "asking") return this.node(kind, [], { comes: this.millis() })
+    if (kind === "signal" || kind === "data")
+      return this.node(kind, [], { comes: place.inLimit && random.chance(0.3) ? "never" : this.millis() })
+    return this.node(kind, [], {
+      ...(random.chance(0.5) && { millis: kind === "transaction" ? random.between(1, 40) : this.millis() }),
+      ...(random.chance(place.inRetry ? 0.6 : 0.2) && { flaw: this.flaw(kind, place) })
+    })
+  }
+
+  /** A compensation or a finalizer. It succeeds in the end. */
+  private cleanup({ inRetry }: Place, mayFail: boolean): Node {
+    const random = this.random
+    const flaw: Flaw = { kind: random.pick(["error", "error", "defect", "outage"]), until: maxFlawMillis }
+    const step = this.node(random.pick(["step", "transaction"]), [], mayFail && random.chance(0.12) && { flaw })
+    if (step.flaw && !inRetry && random.chance(0.4)) return this.node("retry", [step], { millis: this.millis() })
+    if (random.chance(0.85)) return step
+    return this.node("sequence", [this.leaf(random.pick(["sleep", "signal", "data"]), {}), step])
+  }
+
+  private tree(size: number, place: Place): Node {
+    const random = this.random
+    const node = size <= 1 ? this.leaf(random.pick(this.leaves), place) : this.branch(size, place)
+    const isUndone = is(node, "step", "transaction", "data", "asking", "item", "child", "retry") && random.chance(0.5)
+    const whole = isUndone ? this.node("compensate", [node, this.cleanup(place, true)]) : node
+    return is(node, "step", "transaction") && random.chance(0.1) ? { ...whole, pause: random.between(1, 40) } : whole
+  }
+
+  private branch(size: number, place: Place): Node {
+    const random = this.random
+    const kind = random.pick([...this.branches, ...this.mistakes].filter((it) => it !== "retry" || !place.inRetry))
+    const body = (inner = place) => this.tree(random.chance(0.3) ? 1 : size - 1, inner)
+    switch (kind) {
+      case "limit":
+        return this.node(kind, [body({ ...place, inLimit: true })], { millis: this.millis() })
+      case "retry":
+        return this.node(kind, [body({ ...place, inRetry: true })], {
+          ...(random.chance(0.7) && { millis: this.millis() }),
+          ...(random.chance(0.5) && { named: true })
+        })
+      case "child":
+      case "discarded":
+      case "detached": {
+        const program = this.program(size - 2, { inLimit: kind === "child" && place.inLimit === true })
+        return this.node(kind, [program], random.chance(0.15) && { halts: true })
+      }
+      case "lock":
+        return this.node(kind, [body()])
+      case "loop":
+        return this.node(kind, [this.leaf(random.pick(["step", "transaction", "sleep", "signal"]), place)])
+      case "wrap":
+        return this.node(kind, [body(), this.node("step")])
+      case "catch":
+      case "catchCause":
+        return this.node(kind, [body(), this.tree(size / 3, place)])
+      case "compensate":
+      case "onError":
+      case "ensuring":
+        return this.node(kind, [body(), this.cleanup(place, kind === "compensate")])
+      default: {
+        const length = random.between(2, kind === "all" ? 4 : 3)
+        const parts = Array.from({ length }, () =>
+          this.tree(random.between(1, Math.ceil(size / length) + Number(size > 2)), place)
+        )
+        return this.node(kind, parts, kind === "all" && length > 2 && random.chance(0.6) && { concurrency: 2 })
+      }
+    }
+  }
+}
+
+/** Deploys change the function, and leave its handlers alone. */
+const changeable = (node: Node): ReadonlyArray<Node> => [
+  node,
+  ...(is(node, ...handled) ? node.parts.slice(0, 1) : node.parts).flatMap(changeable)
+]
+
+const changeOf = (random: Prng, program: Node): Change => {
+  const node = random.chance(0.2) ? program : random.pick(changeable(program))
+  const kinds: Array<Change["kind"]> = ["add", "add", "throw"]
+  if (is(node, "step", "transaction")) kinds.push("remove", "retype")
+  if (is(node, "compensate")) kinds.push("remove", "remove")
+  return { kind: random.pick(kinds), node: node.id }
+}
+
+const incidentOf = (random: Prng, kind: Incident["kind"], program: Node): Incident => ({
+  kind,
+  commits: random.between(2, 5 + allNodes(program).length),
+  ...(random.chance(0.5) && { delay: random.between(1, random.pick([20, 300, 1_500])) }),
+  ...(kind !== "interrupt" && kind !== "resume" && { millis: random.pick([20, 500, 2_000, 7_000]) }),
+  ...(kind === "deploy" && random.chance(0.85) && { change: changeOf(random, program) })
+})
+
+const chances = [
+  ["kill", 0.35],
+  ["kill", 0.1],
+  ["outage", 0.15],
+  ["interrupt", 0.35],
+  ["resume", 0.1],
+  ["deploy", 0.25],
+  ["stop", 0.25]
+] as const
+
+export const generate = (seed: number): Scenario => {
+  const random = new Prng(seed)
+  const [programs, size, isFamily] = [new Programs(random), random.between(2, 8), random.chance(0.25)]
+  const main = isFamily ? programs.family(size - 1) : programs.program(size)
+  const program = !isFamily && random.chance(0.1) ? programs.afterSlowSteps(main) : main
+  const scenario: Scenario = {
+    seed,
+    program,
+    incidents: chances.flatMap(([kind, chance]) => (random.chance(chance) ? [incidentOf(random, kind, program)] : [])),
+    ...((isFamily || random.chance(0.25)) && { halts: true }),
+    ...(random.chance(0.2) && { twoWorkers: true }),
+    ...(random.chance(0.6) && { latency: random.pick([3, 15]) }),
+    ...(random.chance(0.08) && { expires: true }),
+    ...(random.chance(0.4) && { hurries: true })
+  }
+  if (!random.chance(0.15)) return scenario
+  const patch: Incident = { ...incidentOf(random, "deploy", program), change: { kind: "patch", node: 0 } }
+  return { ...scenario, program: programs.withLoop(program), incidents: [...scenario.incidents, patch] }
+}

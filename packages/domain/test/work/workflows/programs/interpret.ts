@@ -1,0 +1,276 @@
+/** Runs programs with Effect's public interface, and writes what they do into the ledger. */
+import { Cause, Effect, Exit, Layer, Schedule, Schema } from "effect"
+import * as ClusterSchema from "effect/cluster/ClusterSchema"
+import { Activity, DurableClock, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
+import type { PersistedQueueFactory } from "effect/persistence/PersistedQueue"
+import type { Scope } from "effect/Scope"
+import type { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import * as StoreError from "../../../../src/backend/StoreError.ts"
+import * as DSet from "../../../../src/data/collections/DSet.ts"
+import * as Lock from "../../../../src/data/locks/Lock.ts"
+import type { Store } from "../../../../src/stm/store/Store.ts"
+import * as Tx from "../../../../src/stm/Tx.ts"
+import { patched } from "../../../../src/work/workflows/WeftWorkflow.ts"
+import { committed, type Fact, type Writer } from "./Ledger.ts"
+import { allNodes, type Change, is, nameOf, type Node, type Scenario } from "./Program.ts"
+
+/** The payload of an execution. */
+export interface Start {
+  readonly key: string
+  /** That of the parent, a slash and a unique word. */
+  readonly life: string
+  /** What the user means by the execution. It stays the same when a child starts again. */
+  readonly place: string
+  readonly program: Node
+  readonly halts: boolean
+  /** When the outermost program has started. */
+  readonly since: number
+  /** The node of the parent that has started it, and the attempt. */
+  readonly node?: number
+  readonly attempt?: number
+}
+
+/** A piece of work in one attempt. */
+interface Task {
+  readonly node: Node
+  readonly since: number
+  readonly place: string
+  readonly where: Required<Pick<Fact, "life" | "run" | "node" | "attempt">>
+}
+
+type Code<A = string> = Effect.Effect<
+  A,
+  string,
+  Store | WorkflowEngine | WorkflowInstance | Scope | PersistedQueueFactory
+>
+
+const texts = { success: Schema.String, error: Schema.String }
+const keyed = {
+  ...texts,
+  payload: { key: Schema.String, json: Schema.String },
+  idempotencyKey: ({ key }: { key: string }) => key
+}
+const Undoing = Workflow.make<string, typeof keyed.payload, Schema.String, Schema.String>("Undoing", keyed)
+const Halting: typeof Undoing = Workflow.make("Halting" as string, keyed).annotate(Workflow.SuspendOnFailure, true)
+const items = DurableQueue.make({ name: "items", ...keyed })
+
+export const workflowOf = (halts: boolean) => (halts ? Halting : Undoing)
+export const payloadOf = (start: Start) => ({ key: start.key, json: JSON.stringify(start) })
+export const signalOf = (node: Node) => DurableDeferred.make(nameOf(node), texts)
+
+/** The data that has come, by place and node. */
+export const data = DSet.make("data", { value: Schema.Tuple([Schema.String, Schema.Int]) })
+
+const flawOf = (ledger: Writer, { node: { flaw }, since, where }: Task) =>
+  flaw && ledger.now() < since + (flaw.until ?? Infinity) && where.attempt <= (flaw.attempts ?? Infinity)
+    ? flaw.kind
+    : undefined
+
+/** Each value and each error is unique, so the ledger can tell where it comes from. */
+const work = Effect.fnUntraced(function* (ledger: Writer, task: Task) {
+  const { node, where } = task
+  ledger.note({ ...where, what: "begins" })
+  if (node.millis !== undefined) yield* Effect.sleep(node.millis)
+  const [flaw, value] = [flawOf(ledger, task), `<${ledger.unique()}>`]
+  if (is(node, "transaction", "data"))
+    yield* Effect.orDie(
+      committed.add(JSON.stringify({ ...where, what: flaw ? "leaks" : "does", value, at: ledger.now() }))
+    )
+  else if (flaw === undefined) ledger.note({ ...where, what: "does", value })
+  if (flaw === undefined) return value
+  ledger.note({ ...where, what: "fails", value: `${flaw} ${value}` })
+  if (flaw === "outage") return yield* Effect.die(StoreError.make(new StoreError.Unavailable({ message: "An outage" })))
+  if (flaw === "interrupt") return yield* Effect.failCause(Cause.interrupt())
+  return yield* flaw === "error" ? Effect.fail(`planned ${value}`) : Effect.die(`planned ${value}`)
+})
+
+const factOf = (exit: Exit.Exit<string, string>): Pick<Fact, "what" | "value"> => {
+  if (Exit.isSuccess(exit)) return { what: "returns", value: exit.value }
+  return Cause.hasInterruptsOnly(exit.cause)
+    ? { what: "stops" }
+    : { what: "throws", value: String(Cause.squash(exit.cause)) }
+}
+
+/** One run of an execution. */
+class Run {
+  private readonly ledger: Writer
+  private readonly start: Start
+  private readonly change: Change | undefined
+  private readonly run: string
+
+  constructor(ledger: Writer, start: Start, change: Change | undefined) {
+    this.ledger = ledger
+    this.start = start
+    this.change = change
+    this.run = ledger.unique()
+    ledger.note({ what: "runs", life: start.life, run: this.run, value: JSON.stringify(start) })
+  }
+
+  code(node: Node): Code {
+    return this.withTask(node, (task) => {
+      const { note } = this.ledger
+      const observed = Effect.suspend(() => {
+        note({ ...task.where, what: "enters" })
+        const code = this.construct(task)
+        return Effect.onExit(node.pause === undefined ? code : Effect.delay(code, node.pause), (exit) =>
+          Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
+        )
+      })
+      if (this.change?.node !== node.id || this.change.kind === "retype" || this.change.kind === "patch")
+        return observed
+      const { kind } = this.change
+      note({ ...task.where, what: "differs", value: kind })
+      if (kind === "add") return Effect.andThen(Activity.make({ name: "added", execute: Effect.void }), observed)
+      return kind === "remove" ? Effect.succeed("removed") : Effect.die("planned bug")
+    })
+  }
+
+  private withTask(node: Node, use: (task: Task) => Code): Code {
+    const { life, place, since } = this.start
+    return Activity.CurrentAttempt.use((attempt) =>
+      use({ node, since, place, where: { life, run: this.run, node: node.id, attempt } })
+    )
+  }
+
+  private activity(node: Node) {
+    const execute = this.withTask(node, (task) => {
+      const act = work(this.ledger, task)
+      if (is(node, "asking")) return Effect.andThen(DurableDeferred.await(signalOf(node)), act)
+      if (!is(node, "data")) return act
+      return Effect.andThen(Effect.orDie(Tx.transact(Effect.flatMap(data.has([task.place, node.id]), Tx.check))), act)
+    })
+    // The new Schema reads only what this code has made. The old Schema reads both.
+    const isRetyped = this.change?.node === node.id && this.change.kind === "retype"
+    const retyped = isRetyped && {
+      success: Schema.String.check(Schema.isPattern(/!$/)),
+      execute: Effect.map(execute, (it) => `${it}!`)
+    }
+    const activity = Activity.make({ name: nameOf(node), ...texts, execute, ...retyped })
+    return is(node, "transaction", "data") ? activity.annotate(ClusterSchema.WithTransaction, true) : activity
+  }
+
+  private retry(node: Node): Code {
+    const body = node.parts[0]!
+    if (node.millis === undefined) return Activity.retry(this.code(body), { times: 2 })
+    const policy = { times: 2, schedule: Schedule.spaced(node.millis) }
+    return node.named || !is(body, "step", "transaction")
+      ? Activity.retry(this.code(body), { ...policy, name: nameOf(node) })
+      : Activity.retry(this.activity(body), policy)
+  }
+
+  private child({ node, place, since, where }: Task): Code {
+    const halts = node.halts === true
+    // The first payload counts. So `life` changes only if the child starts again.
+    const [key, life] = [`${this.start.key}/${node.id}`, `${where.life}/${this.ledger.unique()}`]
+    const payload = payloadOf({
+      key,
+      life,
+      place: `${place}/${node.id}`,
+      program: node.parts[0]!,
+      halts,
+      since,
+      node: node.id,
+      attempt: where.attempt
+    })
+    if (is(node, "child")) return workflowOf(halts).execute(payload)
+    return Effect.as(workflowOf(halts).execute(payload, { discard: true, detached: is(node, "detached") }), "started")
+  }
+
+  private rounds({ node, where }: Task): Code {
+    const round = Effect.fnUntraced({ self: this }, function* (i: number) {
+      const name = `${nameOf(node)} round ${i}`
+      const note = (what: Fact["what"]) => Effect.sync(() => this.ledger.note({ ...where, what, value: name }))
+      if (this.change?.kind === "patch") {
+        const runs = yield* patched(`mail ${name}`, { before: { sleep: name } })
+        yield* runs ? Activity.make({ name: `mail ${name}`, execute: note("mails") }) : note("skips")
+      }
+      yield* note("sleeps")
+      yield* DurableClock.sleep({ name, duration: node.millis! })
+      yield* note("wakes")
+    })
+    return Effect.as(Effect.forEach([1, 2, 3, 4], round), nameOf(node))
+  }
+
+  private construct(task: Task): Code {
+    const { node } = task
+    const name = `${nameOf(node)} ${task.where.attempt}`
+    const parts = node.parts.map((part) => this.code(part))
+    const [body, handler] = [parts[0]!, parts[1]!]
+    const cleanup = () => Effect.asVoid(Effect.orDie(handler))
+    const sleep = () =>
+      DurableClock.sleep({ name, duration: node.millis!, inMemoryThreshold: node.inMemory && "1 minute" })
+    switch (node.kind) {
+      case "step":
+      case "transaction":
+      case "data":
+      case "asking":
+        return this.activity(node)
+      case "item":
+        return DurableQueue.process(items, { key: nameOf(node), json: JSON.stringify(task) })
+      case "signal":
+        return DurableDeferred.await(signalOf(node))
+      case "sleep":
+        return Effect.as(sleep(), nameOf(node))
+      case "rounds":
+        return this.rounds(task)
+      case "fail":
+        return Effect.fail("planned failure")
+      case "sequence":
+        return Effect.map(Effect.all(parts), String)
+      case "all":
+        return Effect.map(Effect.all(parts, { concurrency: node.concurrency ?? "unbounded" }), String)
+      case "durableRace":
+        return DurableDeferred.raceAll({ name, ...texts, effects: [body, ...parts.slice(1)] })
+      case "race":
+        return Effect.raceAll(parts)
+      case "raceFirst":
+        return Effect.raceAllFirst(parts)
+      case "limit":
+        return DurableDeferred.raceAll({ name, ...texts, effects: [body, Effect.as(sleep(), nameOf(node))] })
+      case "retry":
+        return this.retry(node)
+      case "child":
+      case "discarded":
+      case "detached":
+        return this.child(task)
+      case "compensate":
+        return Workflow.withCompensation(body, cleanup)
+      case "loop":
+        return Effect.andThen(body, body)
+      case "lock": {
+        const locked = Effect.sync(() => this.ledger.note({ ...task.where, what: "locks" }))
+        return Effect.flatten(
+          Effect.orDie(Lock.write([task.where.life, node.id]).withLock(Effect.exit(Effect.andThen(locked, body))))
+        )
+      }
+      case "wrap":
+        return Effect.mapError(Effect.tapError(body, cleanup), (error) => `wrapped ${error}`)
+      case "catch":
+        return Effect.catch(body, () => handler)
+      case "catchCause":
+        return Effect.catchCause(body, () => handler)
+      case "onError":
+        return Effect.onError(body, cleanup)
+      case "ensuring":
+        return Effect.ensuring(body, cleanup())
+    }
+  }
+}
+
+/** The workers of one process. With a scenario, it has only those that this needs. */
+export const workers = (ledger: Writer, scenario?: Scenario, change?: Change) => {
+  const needs = (test: (node: Node) => unknown) => scenario === undefined || allNodes(scenario.program).some(test)
+  const run = ({ json }: { readonly json: string }) =>
+    Effect.suspend(() => {
+      const start: Start = JSON.parse(json)
+      return new Run(ledger, start, change).code(start.program)
+    })
+  const forItems = DurableQueue.worker(items, ({ json }) => work(ledger, JSON.parse(json)), {
+    concurrency: scenario ? 2 : 8
+  })
+  return Layer.mergeAll(
+    Undoing.toLayer(run),
+    scenario?.halts || needs((node) => node.halts) ? Halting.toLayer(run) : Layer.empty,
+    needs((node) => is(node, "item")) ? forItems : Layer.empty
+  )
+}

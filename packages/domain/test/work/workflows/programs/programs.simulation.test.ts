@@ -1,0 +1,33 @@
+/**
+ * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry and deploys. The short form
+ * plays 150, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ */
+import { assert, it } from "vitest"
+import { chooseSeed } from "../../../../testing/Prng.ts"
+import { isFullScale } from "../../../../testing/scale.ts"
+import { generate } from "./generate.ts"
+import { describeFault, judge } from "./judge.ts"
+import { simulate } from "./simulate.ts"
+
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 75))
+const first = chooseSeed()
+/**
+ * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
+ * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
+ * 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a compensation around the
+ * start of a child has undone its steps.
+ */
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939] : []
+
+it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
+  for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
+    const [fault] = await judge(generate(seed))
+    const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
+    if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(generate(seed), fault)}`)
+  }
+})
+
+it("a seed gives the same ledger each time", async () => {
+  for (let seed = first; seed < first + Math.min(count, 5); seed++)
+    assert.deepStrictEqual(await simulate(generate(seed)), await simulate(generate(seed)), `WEFT_SEED=${seed}`)
+})

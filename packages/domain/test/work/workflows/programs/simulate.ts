@@ -1,0 +1,231 @@
+/** Plays a scenario in simulated time, with workers that are some milliseconds away from their store. */
+import { hash } from "node:crypto"
+import { Clock, Deferred, Effect, type Fiber, Layer, Logger, Stream } from "effect"
+import { WebCrypto } from "effect/crypto/WebCrypto"
+import type { SchedulerDispatcher } from "effect/Scheduler"
+import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../../src/backend/StoreError.ts"
+import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
+import { openProcess, remote } from "../../../support/FarStore.ts"
+import { Prng } from "../../../../testing/Prng.ts"
+import { Sim } from "../../../../testing/Sim.ts"
+import { withoutReports } from "../../../support/withoutReports.ts"
+import { workers } from "./interpret.ts"
+import { committed, type Event, merge, type Writer } from "./Ledger.ts"
+import { engine, Operator } from "./Operator.ts"
+import { allNodes, type Change, type Incident, is, type Scenario } from "./Program.ts"
+
+const leaseMillis = 5_000
+const keepMillis = 12_000
+/** Longer than any step. */
+const graceMillis = 3_000
+/** A deploy is rolled back after this time. */
+const deployMillis = 6_000
+/** An execution that has not ended after this time never will. Each level of halting children triples the resumes. */
+const maxMillis = 900_000
+/** After the last end, an item or a wait for data that has outlived its execution gets this time to show. */
+const afterMillis = 2_600
+
+/** Effect hashes keys with WebCrypto, whose threads would answer at any simulated time. Here the seed decides when. */
+const simulatedCrypto = (sim: Sim, random: Prng) => {
+  const digest = (_: unknown, bytes: Uint8Array) =>
+    new Promise((resolve) =>
+      sim.after(random.pick([0, 0, 1, 8]), () => resolve(Uint8Array.from(hash("sha256", bytes, "buffer")).buffer))
+    )
+  // The cast is right, because workflows use nothing else of it.
+  return { subtle: { digest } } as unknown as typeof WebCrypto.Service
+}
+
+const away = StoreError.make(new StoreError.Unavailable({ message: "The store is away" }))
+const noReply = StoreError.make(
+  new StoreError.CommitUnknown({ message: "The reply was lost", client: "", sequence: 0 })
+)
+
+/** Far more operations of fibers than any scenario needs. */
+const maxOperations = 2_000_000
+
+/** A busy loop lets almost no simulated time pass. So this simulation stops all fibers after too many operations. */
+class LimitedSim extends Sim {
+  onLimit = () => {}
+  private operations = 0
+
+  override shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
+    return ++this.operations > maxOperations || super.shouldYield(fiber)
+  }
+
+  override makeDispatcher(): SchedulerDispatcher {
+    const { flush, scheduleTask } = super.makeDispatcher()
+    return {
+      flush,
+      scheduleTask: (task, priority) =>
+        this.operations > maxOperations ? this.onLimit() : scheduleTask(task, priority)
+    }
+  }
+}
+
+interface Worker {
+  isDead: boolean
+  fiber?: Fiber.Fiber<unknown, unknown>
+}
+
+class World {
+  private readonly scenario: Scenario
+  private readonly sim: Sim
+  private readonly random: Prng
+  private readonly server = MemoryBackend.make()
+  readonly events: Array<Event> = []
+  private readonly workers = new Set<Worker>()
+  /** For each incident, the worker whose commit has set it off. */
+  private readonly triggers: ReadonlyMap<Incident, Deferred.Deferred<Worker>>
+  private change: Change | undefined
+  private commits = 0
+  private words = 0
+  private lastMillis = 0
+  private awayUntil = 0
+  private isOver = false
+
+  private readonly ledger: Writer = {
+    now: () => (this.lastMillis = Math.max(this.lastMillis + 1e-6, this.sim.elapsedMillis)),
+    unique: () => `${++this.words}`,
+    note: (fact) => void this.events.push({ ...fact, at: this.ledger.now() })
+  }
+
+  constructor(scenario: Scenario, sim: Sim) {
+    this.scenario = scenario
+    this.sim = sim
+    this.random = new Prng(scenario.seed).fork()
+    this.triggers = new Map(scenario.incidents.map((incident) => [incident, Deferred.makeUnsafe()]))
+  }
+
+  play() {
+    const rounds = Effect.gen({ self: this }, function* () {
+      yield* this.startWorkers()
+      const first = new Operator(this.ledger, this.scenario, "first")
+      for (const incident of this.scenario.incidents) yield* Effect.forkScoped(this.cause(incident, first))
+      if ((yield* this.round(first)) && this.scenario.expires) {
+        const haveExpired = Effect.map(first.executions(), (left) => left.length === 0)
+        yield* Effect.sleep(keepMillis - afterMillis)
+        if (yield* this.until(haveExpired)) yield* this.round(new Operator(this.ledger, this.scenario, "second"))
+        else this.ledger.note({ what: "hangs", life: "first", value: "never expires" })
+      }
+      return merge(this.events, yield* committed.values())
+    })
+    return Effect.flatMap(openProcess(this.server), ({ run }) =>
+      run(Effect.provide(Effect.scoped(rounds), this.engine()))
+    ).pipe(Effect.ensuring(Effect.sync(() => (this.isOver = true))), Effect.scoped)
+  }
+
+  private engine() {
+    const grace = this.scenario.incidents.some(({ kind }) => kind === "stop") ? graceMillis : 100
+    return engine({ ...(this.scenario.hurries && { grace }), ...(this.scenario.expires && { keep: keepMillis }) })
+  }
+
+  private until<E, R>(condition: Effect.Effect<boolean, E, R>) {
+    return Effect.gen(function* () {
+      for (let waited = 0; waited < maxMillis;) {
+        const pause = Math.min(600 + waited / 3, keepMillis / 2)
+        waited += pause
+        if (yield* Effect.delay(condition, pause)) return true
+      }
+      return false
+    })
+  }
+
+  private round(operator: Operator) {
+    return Effect.gen({ self: this }, function* () {
+      yield* operator.start()
+      const hasEnded = yield* this.until(operator.tend())
+      // Later incidents would only cost time.
+      this.commits = Infinity
+      if (!hasEnded) yield* operator.giveUp()
+      else if (allNodes(this.scenario.program).some((node) => is(node, "data", "item")))
+        yield* Effect.sleep(afterMillis)
+      return hasEnded
+    })
+  }
+
+  private cause(incident: Incident, operator: Operator) {
+    return Effect.gen({ self: this }, function* () {
+      const { change, delay, kind, millis = 0 } = incident
+      const worker = yield* Deferred.await(this.triggers.get(incident)!)
+      if (delay !== undefined) yield* Effect.sleep(delay)
+      if (kind === "interrupt") yield* operator.interrupt()
+      else if (kind === "resume") yield* operator.resume()
+      else if (kind === "outage") this.awayUntil = this.sim.elapsedMillis + millis
+      else if (kind === "kill") {
+        worker.isDead = true
+        this.workers.delete(worker)
+        yield* Effect.delay(this.startWorkers(), millis)
+      } else {
+        yield* this.deploy(change, millis)
+        if (change !== undefined) yield* Effect.delay(this.deploy(undefined, 0), deployMillis)
+      }
+    })
+  }
+
+  private deploy(change: Change | undefined, pauseMillis: number) {
+    return Effect.suspend(() => {
+      this.change = change
+      for (const { fiber } of this.workers) fiber!.interruptUnsafe()
+      this.workers.clear()
+      return Effect.delay(this.startWorkers(), pauseMillis)
+    })
+  }
+
+  private startWorkers() {
+    return Effect.gen({ self: this }, function* () {
+      while (this.workers.size < (this.scenario.twoWorkers ? 2 : 1)) {
+        const worker: Worker = { isDead: false }
+        this.workers.add(worker)
+        worker.fiber = yield* Effect.forkDetach(this.work(worker))
+      }
+    })
+  }
+
+  /** A dead worker runs no finalizer. Its sleeps never end, and it reaches neither the store nor the ledger. */
+  private work(worker: Worker) {
+    const [server, sim] = [this.server, this.sim]
+    const ifAlive = Effect.suspend(() => (worker.isDead || this.isOver ? Effect.never : Effect.void))
+    const clock: Clock.Clock = { ...sim.clock, sleep: (duration) => Effect.andThen(sim.clock.sleep(duration), ifAlive) }
+    const way = Effect.suspend(() => Effect.sleep(this.random.between(1, this.scenario.latency ?? 1)))
+    const unlessAway = (error: StoreError.StoreError) =>
+      Effect.suspend(() => (sim.elapsedMillis < this.awayUntil ? Effect.fail(error) : Effect.void))
+    const counted = Effect.sync(() => {
+      this.commits++
+      for (const [{ commits }, trigger] of this.triggers)
+        if (commits === this.commits) Deferred.doneUnsafe(trigger, Effect.succeed(worker))
+    })
+    const backend = remote(
+      {
+        ...server,
+        commit: (requests) => Effect.tap(server.commit(requests), Effect.andThen(counted, unlessAway(noReply))),
+        changes: (request) => Stream.tap(server.changes(request), () => Effect.andThen(way, unlessAway(away)))
+      },
+      { there: Effect.andThen(way, unlessAway(away)), back: way }
+    )
+    const ledger: Writer = { ...this.ledger, note: (fact) => (worker.isDead ? undefined : this.ledger.note(fact)) }
+    const layer = Layer.fresh(Layer.provide(workers(ledger, this.scenario, this.change), this.engine()))
+    return Effect.flatMap(openProcess(backend), ({ run }) => run(Layer.launch(layer))).pipe(
+      Effect.scoped,
+      Effect.provideService(Clock.Clock, clock)
+    )
+  }
+}
+
+/** Returns the ledger. The same scenario always gives the same one. */
+export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
+  new Promise((resolve, reject) => {
+    const sim = new LimitedSim({ seed: scenario.seed, idleIterations: 1 })
+    const world = new World(scenario, sim)
+    sim.onLimit = () =>
+      resolve([...world.events.slice(0, 200), { what: "spins", life: "first", at: sim.elapsedMillis }])
+    const played = world
+      .play()
+      .pipe(
+        (self) => (scenario.hurries ? Effect.provideService(withoutReports(self), Sessions.Lease, leaseMillis) : self),
+        Effect.withTracerEnabled(false),
+        Effect.provideService(WebCrypto, simulatedCrypto(sim, new Prng(scenario.seed))),
+        Effect.provide(Logger.layer([]))
+      )
+    sim.run(played).then(resolve, reject)
+  })

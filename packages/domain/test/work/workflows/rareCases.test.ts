@@ -1,0 +1,124 @@
+/** Workflows whose code, data or callers are unusual or wrong. None of them may lose an execution, or hang its caller. */
+import { assert, it as test } from "@effect/vitest"
+import { Cause, Effect, Exit, Fiber, Layer, Schedule, Schema, type Scope } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
+import {
+  asTimePasses,
+  executions,
+  logged,
+  scenario,
+  signal,
+  step,
+  transactional,
+  waitUntil
+} from "../../support/workflows/support.ts"
+
+const counter = DCounter.make("counter")
+const valueBytes = 20_000
+
+const law = (name: string, body: () => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>) =>
+  test.effect(name, () => {
+    const store = Store.layer(withoutSyncMethods(MemoryBackend.layer({ limits: { valueBytes } })))
+    return Effect.provide(Effect.scoped(Effect.gen(body)), store)
+  })
+
+type Scenario = Effect.Success<ReturnType<typeof scenario>>
+
+const defectOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.exit(self), (exit) =>
+    Exit.isFailure(exit) && Cause.hasDies(exit.cause) ? String(Cause.squash(exit.cause)) : "no defect"
+  )
+
+/** Waits until a run has failed, and returns why. */
+const failureOf = ({ job }: Scenario) => {
+  const failure = Effect.map(job, (found) => found?.failure)
+  return Effect.andThen(waitUntil("a run fails", Effect.map(failure, Boolean)), failure)
+}
+
+/** The workflow of a scenario, as other code declares it. */
+const declared = {
+  payload: { key: Schema.String },
+  success: Schema.Any as Schema.Codec<unknown>,
+  idempotencyKey: ({ key }: { readonly key: string }) => key
+}
+
+law("an activity inside a transactional step commits with that step, or not at all", function* () {
+  const add = step("add", counter.add(1))
+  const failing = transactional("failing", Effect.andThen(add, Effect.fail("no")))
+  const it = yield* scenario(() => Effect.andThen(Effect.ignore(failing), transactional("working", add)))
+  yield* Effect.andThen(it.work, it.result)
+  assert.strictEqual(yield* counter.get, 1)
+})
+
+law("an activity inside any other transaction does not run", function* () {
+  const log: Array<string> = []
+  const it = yield* scenario(() => Tx.transact(logged(log, "mail")))
+  yield* it.work
+  assert.include(yield* defectOf(it.result), `The activity "mail" can't run inside a transaction`)
+  assert.isEmpty(log)
+})
+
+law("a transactional step refuses another store than that of its workflow", function* () {
+  const it = yield* scenario(() => Effect.provide(transactional("add", counter.add(1)), Layer.fresh(Store.layerMemory)))
+  yield* it.work
+  assert.include(yield* defectOf(it.result), "not of the workflows' store")
+  assert.strictEqual(yield* counter.get, 0)
+})
+
+law("an error that does not fit its Schema is a defect", function* () {
+  const it = yield* scenario(() => Activity.make({ name: "half", error: Schema.Int, execute: Effect.fail(0.5) }))
+  yield* it.work
+  assert.include(yield* defectOf(it.result), "0.5")
+})
+
+law("a step whose result is too large for the store runs once, and fails its execution", function* () {
+  let runs = 0
+  const large = Effect.sync(() => String(++runs).repeat(valueBytes))
+  const it = yield* scenario(() => step("large", large))
+  yield* Effect.all([it.work, it.start])
+  assert.include(yield* failureOf(it), "can't store what it has done")
+  assert.deepStrictEqual([yield* it.state, runs], ["failed", 1])
+})
+
+for (const [what, schemas, message] of [
+  ["payload", { payload: { key: Schema.String.check(Schema.isMinLength(2)) } }, "can't read its payload"],
+  ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not fit its Schema"]
+] as const)
+  law(`an execution stalls while its ${what} does not fit, and ends after a deploy`, function* () {
+    const it = yield* scenario(() => Effect.succeed("done"))
+    const wrongCode = Workflow.make("Law", { ...declared, ...schemas }).toLayer(() => Effect.succeed(0.5))
+    yield* it.start
+    assert.include(yield* Effect.scoped(Effect.andThen(it.call(Layer.build(wrongCode)), failureOf(it))), message)
+    yield* it.work
+    assert.strictEqual(yield* asTimePasses(it.result), "done")
+  })
+
+law("a caller with a schedule for suspensions gets the result before its next retry", function* () {
+  const it = yield* scenario(() => signal("paid"))
+  const hourly = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.spaced("1 hour") })
+  const impatient = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
+  yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+  const caller = yield* Effect.forkChild(it.call(hourly.execute({ key: "a" })))
+  assert.include(yield* defectOf(it.call(impatient.execute({ key: "a" }))), "suspendedRetrySchedule")
+  yield* it.send("paid")
+  assert.strictEqual(yield* Fiber.join(caller), "paid")
+})
+
+law("a caller that has missed both the result and its expiry does not wait for ever", function* () {
+  const it = yield* scenario(() => Effect.void)
+  const { waiters } = (yield* Store).engine
+  const caller = yield* Effect.forkChild(defectOf(it.result))
+  yield* waitUntil(
+    "the caller waits",
+    Effect.sync(() => waiters.size > 0)
+  )
+  yield* executions.journal.remove(["Law", it.id, "start", ""])
+  // As after a gap in the stream of changes.
+  waiters.wakeAll()
+  assert.include(yield* Fiber.join(caller), "its result has expired")
+})

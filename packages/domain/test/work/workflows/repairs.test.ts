@@ -1,0 +1,233 @@
+/** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
+import { assert, describe } from "@effect/vitest"
+import { Cause, Deferred, Effect, Schema } from "effect"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
+
+/** A step that fails so many times, with a new object. */
+const flaky = (log: Array<string>, name: string, failures = 1) =>
+  step(
+    name,
+    Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
+  )
+
+const family = Effect.fnUntraced(function* (body: () => Part, options?: { readonly keep: number }) {
+  const child = yield* scenario(body, { ...options, workflow: "Child" })
+  const parent = yield* scenario(() => asChild(child), { ...options, halts: true })
+  yield* Effect.all([parent.work, child.work, parent.start, aWhile])
+  return { child, parent }
+})
+
+describe("the resume of a parent", () => {
+  law("renews a signal that the child has sent to itself", function* ({ log, undone }) {
+    const booking = DurableDeferred.make("booking", { success: Schema.Any, error: Schema.Any })
+    let bookings = 0
+    const book = step(
+      "book",
+      Effect.sync(() => ++bookings)
+    )
+    const ship = flaky(log, "ship")
+    const { parent } = yield* family(() =>
+      Effect.andThen(
+        DurableDeferred.into(undone(book, "cancel"), booking),
+        Effect.tap(DurableDeferred.await(booking), ship)
+      )
+    )
+    yield* Effect.all([parent.resume, aWhile])
+    assert.strictEqual(yield* parent.result, 2)
+  })
+
+  law("repeats only what its child has undone, and keeps all signals", function* ({ does, log, undone }) {
+    const ship = flaky(log, "ship", 2)
+    const reserve = undone(step("outer", does("reserve")), "release")
+    const { child, parent } = yield* family(() =>
+      all(undone(signal("before"), "thank"), reserve, does("charge"), ship, signal("after"))
+    )
+    yield* Effect.all([
+      child.send("before"),
+      aWhile,
+      child.send("after"),
+      parent.resume,
+      aWhile,
+      parent.resume,
+      parent.result
+    ])
+    const again = ["release", "thank", "reserve", "ship"]
+    assert.deepStrictEqual(log, ["reserve", "charge", "ship", ...again, ...again])
+  })
+
+  law(
+    "keeps the key of a step that has failed, and renews those of an undone step and its compensation",
+    function* ({ log }) {
+      const keys: Record<string, Set<string>> = { reserve: new Set(), release: new Set(), ship: new Set() }
+      const noted = (name: string) => Effect.map(Activity.idempotencyKey("key"), (key) => void keys[name]!.add(key))
+      const reserve = Workflow.withCompensation(step("reserve", noted("reserve")), () =>
+        Effect.orDie(step("release", noted("release")))
+      )
+      const ship = step("ship", all(noted("ship"), flaky(log, "call", 2).execute))
+      const { parent } = yield* family(() => all(reserve, ship))
+      yield* Effect.all([parent.resume, aWhile, parent.resume, parent.result])
+      assert.deepStrictEqual(
+        Object.values(keys).map(({ size }) => size),
+        [3, 2, 1]
+      )
+    }
+  )
+
+  law("asks what a finalizer without a step has undone", function* ({ does, log, undone }) {
+    const ship = flaky(log, "ship")
+    const { child, parent } = yield* family(() =>
+      all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
+    )
+    yield* Effect.all([parent.resume, aWhile, Effect.flip(Effect.sandbox(child.resume))])
+    assert.match((yield* child.job)!.failure!, /which of its steps are undone, after the step "cancel"/)
+    yield* Effect.all([resumeWith(child, "book"), parent.result])
+    assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
+  })
+
+  law("asks if it can tell the cause for only one side of a race", function* ({ does }) {
+    let card: Part = Effect.fail("declined")
+    const charge = Effect.suspend(() => step("charge", card))
+    const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
+    const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
+    const it = yield* scenario(() => asChild(child), { halts: true })
+    yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
+    assert.match((yield* child.job)!.failure!, /--step.*charge/)
+    card = Effect.void
+    yield* Effect.all([resumeWith(child, "charge"), it.result])
+  })
+
+  law("does not start a child that has expired", function* ({ does, log }) {
+    const { parent } = yield* family(() => all(does("charge"), fails), { keep: 5_000 })
+    yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, aWhile])
+    assert.match((yield* parent.job)!.failure!, /has expired/)
+    assert.deepStrictEqual(log, ["charge"])
+  })
+})
+
+describe("a resume", () => {
+  const forms: Record<string, (charge: Part, other: Part) => Part> = {
+    "is passed on after a refund": (charge, other) => Effect.tapError(charge, () => other),
+    "is passed on after a cleanup": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
+    "is passed on after a race": (charge, other) =>
+      Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
+    "ends a branch with a cleanup": (charge, other) =>
+      beside(
+        charge,
+        Effect.onError(signal("go"), () => Effect.orDie(other))
+      ),
+    "ends a step with a cleanup": (charge, other) =>
+      beside(
+        all(sleep("nap", 500), charge),
+        step(
+          "outer",
+          step(
+            "inner",
+            Effect.onError(signal("go"), () => Effect.orDie(other))
+          )
+        )
+      ),
+    "a living branch passes to another": (charge, other) =>
+      Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
+        beside(
+          all(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
+          Effect.tapError(Deferred.await(charged), () => other)
+        ).pipe(Effect.raceFirst(Effect.catch(Deferred.await(charged), () => Effect.never)))
+      ),
+    "is the cause of another": (charge, other) =>
+      Effect.mapError(
+        Effect.tapError(charge, () => other),
+        (cause) => new Cause.UnknownError(cause)
+      ),
+    "is collected": (charge, other) => Effect.validate([charge, other], (each) => each),
+    "is replaced after onError": (charge, other) =>
+      Effect.mapError(
+        Effect.onError(charge, () => Effect.orDie(other)),
+        () => "no"
+      )
+  }
+  for (const [how, form] of Object.entries(forms))
+    law(`asks before it repeats a step whose error ${how}`, function* ({ does, log }) {
+      const charge = flaky(log, "charge")
+      const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
+      yield* Effect.all([it.work, it.start, aWhile])
+      assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(it.resume))), /not resumed.*--step charge\n/s)
+      assert.match((yield* it.job)!.failure!, /only if you name it.*--step charge\)/)
+      assert.deepStrictEqual(log, ["charge", "other"])
+      yield* Effect.all([it.send("go"), resumeWith(it, "charge"), it.result])
+      assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
+    })
+
+  law("repeats a step after which the function has only slept", function* ({ log }) {
+    const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
+    const it = yield* scenario(() => charge, { halts: true })
+    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    assert.deepStrictEqual(log, ["charge", "charge"])
+  })
+
+  law("does not go back to an attempt after which other steps have run", function* ({ log, note }) {
+    const compute = flaky(log, "compute", 2)
+    const attempt = Effect.flatMap(step("rent", Activity.CurrentAttempt), (machine) =>
+      all(compute, note(`on ${machine}`))
+    )
+    const it = yield* scenario(() => Activity.retry(attempt, { times: 1 }), { halts: true })
+    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    assert.deepStrictEqual(log, ["compute", "compute", "compute", "on 2"])
+  })
+
+  for (const where of ["function", "step", "child"] as const)
+    law(`asks for the name if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
+      const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
+      const child = yield* scenario(() => body, { workflow: "Child" })
+      const it = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
+        halts: true
+      })
+      const asks = where === "child" ? child : it
+      yield* Effect.all([it.work, child.work, it.start, aWhile, Effect.exit(it.resume), aWhile])
+      assert.match((yield* asks.job)!.failure!, /--step .*card/)
+      assert.deepStrictEqual(log, ["card", "invoice"])
+      yield* Effect.all([resumeWith(asks, "card"), it.result])
+      assert.deepStrictEqual(log, ["card", "invoice", "card"])
+    })
+
+  for (const how of ["alone", "in a step", "with a compensation"] as const)
+    law(`repeats all steps that have failed side by side, ${how}`, function* ({ log, undone }) {
+      const parts = [1, 2, 3].map((i) => {
+        const late = step(`${i}`, Effect.delay(flaky(log, `${i}`).execute, 100 * i))
+        return { alone: late, "in a step": step(`outer ${i}`, late), "with a compensation": undone(late, "undo") }[how]
+      })
+      const it = yield* scenario(() => beside(...parts), { halts: true })
+      yield* Effect.all([it.work, it.start, aWhile, it.resume, aWhile])
+      assert.deepStrictEqual([yield* it.state, log.join("")], ["ended", "123123"])
+    })
+
+  law("is not needed for an error that the function handles", function* ({ does }) {
+    const it = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
+    yield* Effect.all([it.work, it.result])
+  })
+})
+
+describe("an interrupt", () => {
+  const errors = { "a wrong login": "28P01", "a slow statement": "57014", "a lost connection": "08006" }
+  for (const [what, code] of Object.entries(errors))
+    for (const where of ["a step", "a step with a compensation", "a finalizer"] as const)
+      law(`meets ${what} in ${where}`, function* ({ does, log, undone }) {
+        const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
+        const parts = {
+          "a step": read,
+          "a step with a compensation": undone(read, "unread"),
+          "a finalizer": Effect.ensuring(signal("never"), Effect.orDie(read))
+        }
+        const it = yield* scenario(() => all(undone(does("charge"), "refund"), parts[where]))
+        yield* Effect.all([it.work, it.start, aWhile])
+        assert.deepStrictEqual(log, ["charge"])
+        yield* Effect.all([it.interrupt, aWhile])
+        // The statement may have taken effect, or be needed. Such an outage ends by itself.
+        const waits = code === "08006" && where !== "a step"
+        assert.deepStrictEqual(
+          [(yield* it.state) === "ended", log],
+          waits ? [false, ["charge"]] : [true, ["charge", "refund"]]
+        )
+      })
+})

@@ -1,0 +1,42 @@
+/** Executions that sleep or back off hold up no other, and no stop. With `WEFT_SCALE=full`, 10,000 do so. */
+import { assert } from "@effect/vitest"
+import { Duration, Effect, Schedule } from "effect"
+import { Activity, DurableClock } from "effect/workflow"
+import { isFullScale } from "../../../testing/scale.ts"
+import { executions, scenario, sleep } from "../../support/workflows/support.ts"
+import { aWhile, fails, law, millisOf } from "./laws.ts"
+
+const [count, concurrency] = isFullScale ? [10_000, undefined] : [6, 3]
+
+const polls = (millis: number) => Effect.forEach(Array.from({ length: 100 }), (_, i) => sleep(`poll ${i}`, millis))
+
+const waits = [
+  ["back off for 30 s", count, Activity.retry(fails, { schedule: Schedule.spaced("30 seconds") })],
+  ["poll each 30 s", count, polls(30_000)],
+  ["poll each 400 ms", concurrency ?? 100, polls(400)]
+] as const
+
+for (const [what, total, wait] of waits)
+  law(`${total} executions that ${what} delay neither a new one nor a stop`, function* () {
+    const it = yield* scenario((key) => (key === "a" ? Effect.void : wait), { concurrency, grace: undefined })
+    const { stop } = yield* it.work
+    const start = (_: unknown, i: number) => it.call(it.workflow.execute({ key: `${i}` }, { discard: true }))
+    yield* Effect.forEach(Array.from({ length: total }), start, { concurrency: 100 })
+    const haveBegun = Effect.map(executions.queue("Law").counts, ({ waiting }) => waiting === 0)
+    yield* Effect.repeat(Effect.delay(haveBegun, 500), { until: (all) => all, times: 40 })
+    assert.isBelow(yield* millisOf(it.result), 1_000)
+    assert.isBelow(yield* millisOf(stop), 1_000)
+  })
+
+law("a threshold that the user has set keeps a sleep in its worker", function* () {
+  const it = yield* scenario(() => sleep("nap", 30_000))
+  yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
+  yield* Effect.all([it.start, aWhile])
+  assert.strictEqual((yield* it.job)?.state, "active")
+})
+
+law("no simulated time passes while Effect hashes an id", function* () {
+  const it = yield* scenario(() => Effect.void)
+  yield* Effect.forkScoped(Effect.forever(Effect.sleep(100)))
+  assert.isBelow(yield* millisOf(Effect.replicateEffect(it.workflow.executionId({ key: "a" }), 100)), 50)
+})

@@ -1,0 +1,435 @@
+/**
+ * One small program for each part of the guide's laws, in simulated time on a distant store. `programs/` has random ones.
+ */
+import { assert, describe } from "@effect/vitest"
+import { Effect, Exit, Fiber, Layer, Schedule, Schema, Semaphore } from "effect"
+import { PersistedQueue } from "effect/persistence"
+import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import * as Workflows from "../../../src/work/workflows/inspect.ts"
+import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { all, asChild, aWhile, beside, fails, law, type Part } from "./laws.ts"
+
+const counter = DCounter.make("counter")
+const found: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
+
+const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
+  const queue = DurableQueue.make({
+    name: "work",
+    payload: { name: Schema.String },
+    error: Schema.String,
+    idempotencyKey: ({ name }) => name
+  })
+  const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+  const worker = DurableQueue.makeWorker(queue, ({ name }) => Effect.asVoid(handle(name)))
+  yield* Effect.forkScoped((yield* scenario(() => Effect.void)).call(Effect.provideContext(worker, queues)))
+  return (name: string) => Effect.provideContext(DurableQueue.process(queue, { name }), queues)
+})
+
+describe("the journal knows what is owed", () => {
+  law("an interrupt undoes the steps behind one that a deploy has added", function* ({ does, log, note, undone }) {
+    let added: Part = Effect.void
+    const it = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
+    yield* Effect.all([it.work, it.start, aWhile])
+    added = undone(Activity.make({ name: "check", execute: note("check") }), "uncheck")
+    yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+    assert.deepStrictEqual(log, ["charge", "refund"])
+  })
+
+  for (const change of [
+    "a bug",
+    "no such step",
+    "no such compensation",
+    "no such finalizer",
+    "a new step with a result"
+  ] as const)
+    law(`code with ${change} stalls the undoing, until it is rolled back`, function* ({ does, log, undone }) {
+      const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
+      let part: Part = all(finalizer, charge)
+      const it = yield* scenario(() => all(part, signal("never")))
+      yield* Effect.all([it.work, it.start, aWhile])
+      part = {
+        "a bug": Effect.die("a bug"),
+        "no such step": finalizer,
+        "no such compensation": all(finalizer, does("charge")),
+        "no such finalizer": charge,
+        "a new step with a result": all(does("check"), part)
+      }[change]
+      yield* Effect.all([it.interrupt, aWhile])
+      assert.match((yield* it.job)!.failure!, /must undo (the step "charge"|what a finalizer)/)
+      assert.deepStrictEqual(log, ["charge"])
+      part = all(finalizer, charge)
+      yield* Effect.exit(it.result)
+      assert.deepStrictEqual(log, ["charge", "refund", "mail"])
+    })
+
+  law("both sides of a race are undone, long after its winner was stored", function* ({ does, log, slow, undone }) {
+    const sides = race(undone(slow("late"), "undo late"), undone(does("early"), "undo early"))
+    const it = yield* scenario(() => all(sides, sleep("nap", 10_000), fails))
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["late begins", "early", "late", "undo late", "undo early"])
+  })
+
+  for (const what of ["an earlier step", "a step that a time limit has cut off"] as const)
+    law(
+      `${what} inside a withCompensation that fails stops the execution, until it is forced`,
+      function* ({ does, log, slow, undone }) {
+        const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
+        const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
+        yield* Effect.all([it.work, it.start, aWhile, aWhile, it.resume, aWhile])
+        assert.match((yield* it.job)!.failure!, /can't undo the step "book".*by force/)
+        assert.deepStrictEqual([yield* it.state, log.at(-1)], ["failed", "refund"])
+        yield* Effect.all([Workflows.stop(found, it.id, "abort"), Effect.exit(it.result)])
+      }
+    )
+
+  law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
+    let part: Part = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
+    const it = yield* scenario(() => beside(part, fails))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)?.failure ?? "it has ended", /forked outside of it/)
+    part = Effect.flatMap(Effect.forkChild(undone(slow("book"), "cancel")), Fiber.join)
+    yield* Effect.flip(it.result)
+    assert.deepStrictEqual(log, ["book begins", "book", "cancel"])
+  })
+
+  law("two compensations with one name both run", function* ({ does, log, undone }) {
+    const it = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["a", "b", "release", "release"])
+  })
+
+  law("a compensation that is done does not run again under a new name", function* ({ does, log, undone }) {
+    let name = "refund"
+    const waits = Workflow.withCompensation(does("reserve"), () => Effect.asVoid(signal("back")))
+    const it = yield* scenario(() => all(waits, undone(does("charge"), name), fails))
+    yield* Effect.all([it.work, it.start, aWhile])
+    name = "pay back"
+    yield* Effect.all([it.send("back"), Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["reserve", "charge", "refund"])
+  })
+})
+
+describe("steps in flight settle before the undoing", () => {
+  law("transactional steps beside a failing one are undone, or have not committed", function* () {
+    const take = (i: number) =>
+      Workflow.withCompensation(transactional(`take ${i}`, counter.add(-1)), () =>
+        Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
+      )
+    const steps = Array.from({ length: 9 }, (_, i): Part => take(i))
+    const it = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, fails), { concurrency: 3 }))
+    yield* it.work
+    for (const key of "012345") yield* Effect.flip(it.call(it.workflow.execute({ key })))
+    assert.strictEqual(yield* counter.get, 0)
+  })
+
+  law("so does a plain step without a compensation", function* ({ does, log, slow, undone }) {
+    const it = yield* scenario(() => all(undone(does("charge"), "refund"), beside(slow("mail"), fails)))
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["charge", "mail begins", "mail", "refund"])
+  })
+
+  law("a step that was cut off runs again after an interrupt", function* ({ does, log, slow, undone }) {
+    const it = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, aWhile, stop, it.interrupt, it.work, Effect.exit(it.result)])
+    assert.deepStrictEqual(log, ["charge begins", "charge begins", "charge", "refund"])
+  })
+
+  for (const kind of ["step", "child"] as const)
+    law(`a ${kind} that does not end is a problem after settleTime`, function* () {
+      const long = step("long", Effect.sleep("1 minute"))
+      const child = yield* scenario(() => long, { workflow: "Child" })
+      const it = yield* scenario(() => (kind === "step" ? long : asChild(child)), { settleTime: "20 seconds" })
+      yield* Effect.all([it.work, child.work, it.start, aWhile, it.interrupt, Effect.sleep("15 seconds")])
+      assert.isUndefined(yield* Workflows.overdue(found))
+      yield* Effect.sleep("10 seconds")
+      assert.include((yield* Workflows.overdue(found))?.what, `the ${kind}`)
+      yield* Effect.exit(it.result)
+      assert.strictEqual(yield* executions.unsettled.size, 0)
+    })
+})
+
+describe("nothing outlives its owner", () => {
+  for (const how of ["interrupt", "failure", "lost race", "success", "force"] as const)
+    law(`a child ships nothing after the ${how} of its parent`, function* ({ does, log, undone }) {
+      const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
+        workflow: "Child"
+      })
+      const limited = race(asChild(child), sleep("limit", how === "lost race" ? 2_000 : 60_000))
+      const rest =
+        how === "failure"
+          ? beside(limited, all(sleep("nap", 2_000), fails))
+          : how === "success"
+            ? all(child.workflow.execute({ key: "a" }, { discard: true }), sleep("nap", 2_000))
+            : all(limited, signal("never"))
+      const it = yield* scenario(() => all(undone(does("charge"), "refund"), rest))
+      yield* Effect.all([it.work, child.work, it.start, aWhile])
+      if (how === "interrupt") yield* it.interrupt
+      if (how === "force") yield* Workflows.stop(found, it.id, "abort")
+      yield* Effect.all([aWhile, child.send("truck"), aWhile])
+      assert.deepStrictEqual(log, [
+        "charge",
+        "pack",
+        "unpack",
+        ...(how === "interrupt" || how === "failure" ? ["refund"] : [])
+      ])
+    })
+
+  for (const why of ["it is detached", "a caller has started it", "another parent waits for it"] as const)
+    law(`a child goes on if ${why}`, function* () {
+      const child = yield* scenario(() => signal("go"), { workflow: "Child" })
+      const detached = child.workflow.execute({ key: "a" }, { discard: true, detached: true })
+      const it = yield* scenario(() => all(why === "it is detached" ? detached : Effect.void, asChild(child)))
+      if (why === "a caller has started it") yield* child.start
+      yield* Effect.all([it.work, child.work, it.start, aWhile])
+      if (why === "another parent waits for it") yield* it.call(it.workflow.execute({ key: "b" }, { discard: true }))
+      yield* Effect.all([aWhile, it.interrupt, Effect.exit(it.result), child.send("go")])
+      assert.strictEqual(yield* child.result, "go")
+    })
+
+  for (const isUndone of [true, false])
+    law(
+      `a child that starts again has new idempotency keys only if it was undone: ${isUndone}`,
+      function* ({ undone }) {
+        const keys = new Set<string>()
+        const book = step(
+          "book",
+          Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
+        )
+        const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
+        const both = all(book, asChild(grandchild))
+        const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
+        const it = yield* scenario(() => asChild(child), { halts: true })
+        yield* Effect.all([
+          it.work,
+          child.work,
+          grandchild.work,
+          it.start,
+          aWhile,
+          it.resume,
+          aWhile,
+          it.resume,
+          aWhile
+        ])
+        assert.strictEqual(keys.size, isUndone ? 6 : 2)
+      }
+    )
+
+  law("a child ends only after its own children, which start once", function* ({ log, slow, undone }) {
+    const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })
+    const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
+    const child = yield* scenario(() => all(starts, sleep("nap", 500)), { workflow: "Child" })
+    const it = yield* scenario(() => all(undone(asChild(child), "cancel"), fails))
+    yield* Effect.all([it.work, child.work, grandchild.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["pack begins", "pack", "cancel"])
+  })
+
+  law("an item that a worker can't read waits for one that can", function* () {
+    let isKnown = false
+    const named = (name: Schema.String) =>
+      DurableQueue.make({ name: "work", payload: { name }, idempotencyKey: () => "" })
+    const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+    const it = yield* scenario(() =>
+      Effect.provideContext(DurableQueue.process(named(Schema.String), { name: "a" }), queues)
+    )
+    const worker = DurableQueue.makeWorker(
+      named(Schema.String.check(Schema.makeFilter(() => isKnown))),
+      () => Effect.void
+    )
+    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues))), it.start, aWhile])
+    assert.strictEqual(yield* it.state, "suspended")
+    isKnown = true
+    yield* it.result
+  })
+
+  law("a step that has lost its race while it waited takes nothing later", function* () {
+    const takes = transactional(
+      "take",
+      all(
+        Effect.flatMap(counter.get, (n) => Tx.check(n > 0)),
+        counter.add(-1)
+      )
+    )
+    const effects = [signal("cancel"), Effect.as(sleep("limit", 60_000), "")] as const
+    const givenUp = DurableDeferred.raceAll({ name: "given up", success: Schema.String, error: Schema.Never, effects })
+    const it = yield* scenario(() => all(race(takes, givenUp), signal("never")))
+    yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), aWhile, counter.add(1), aWhile])
+    assert.strictEqual(yield* counter.get, 1)
+  })
+
+  law(
+    "an item that runs is undone, one that waits is removed, and expiry forgets both",
+    function* ({ log, note, undone }) {
+      const item = yield* queueWith((name) => Effect.delay(note(name), "5 seconds"))
+      const second = all(sleep("nap", 500), undone(item("b"), "undo b"))
+      const it = yield* scenario(() => beside(undone(item("a"), "undo a"), second), { keep: "10 seconds" })
+      yield* Effect.all([it.work, it.start, aWhile, it.interrupt, Effect.exit(it.result), Effect.sleep("30 seconds")])
+      assert.deepStrictEqual(log.splice(0), ["a", "undo a"])
+      yield* it.result
+      assert.deepStrictEqual(log, ["a", "b"])
+    }
+  )
+
+  for (const kind of ["step", "item", "race", "outer step", "child"] as const)
+    law(`a resume repeats all attempts of a failed ${kind}, with their backoffs`, function* ({ log, note }) {
+      const bank = Effect.andThen(note("call"), Effect.fail("down"))
+      const item = yield* queueWith(() => bank)
+      const retried = (self: Part) =>
+        Activity.retry(self, { name: "payment", schedule: Schedule.spaced("70 seconds"), times: 1 })
+      const charge = retried(step("charge", bank))
+      const child = yield* scenario(() => charge, { workflow: "Child" })
+      const parts = {
+        step: charge,
+        item: retried(item("a")),
+        race: race(charge),
+        "outer step": step("outer", charge),
+        child: asChild(child)
+      }
+      const it = yield* scenario(() => parts[kind], { halts: true })
+      yield* Effect.all([it.work, child.work])
+      for (const begin of [it.start, it.resume]) {
+        yield* Effect.andThen(begin, Effect.sleep("60 seconds"))
+        assert.lengthOf(log, 1)
+        yield* Effect.sleep("20 seconds")
+        assert.deepStrictEqual([log.splice(0).length, yield* it.state], [2, "failed"])
+      }
+    })
+})
+
+describe("waiting is no failure", () => {
+  for (const way of ["onError", "catchCause", "ensuring"] as const)
+    law(`a step in ${way} runs at a failure, and not at a suspension`, function* ({ does, log }) {
+      const body = all(beside(signal("a"), signal("b")), does("ship"), fails)
+      const it = yield* scenario(() =>
+        way === "ensuring" ? Effect.ensuring(body, does("undo")) : Effect[way as "onError"](body, () => does("undo"))
+      )
+      yield* Effect.all([it.work, it.start, aWhile, it.send("a"), aWhile, it.send("b"), Effect.exit(it.result)])
+      assert.deepStrictEqual(log, ["ship", "undo"])
+    })
+
+  const nap = Effect.sleep("2 seconds")
+  const places = {
+    "inside a step": step("asks", Effect.andThen(nap, signal("yes"))),
+    "before a step": Effect.tap(signal("yes"), step("notes", nap)),
+    "behind a promise": Effect.andThen(Effect.sleep(100), signal("yes"))
+  }
+  for (const [where, side] of Object.entries(places))
+    for (const [millis, winner] of [
+      [1_000, "yes"],
+      [20_000, "limit"]
+    ] as const)
+      law(`a signal ${where} counts by its time, although no worker runs: ${winner}`, function* () {
+        const it = yield* scenario(() => race(Effect.as(sleep("limit", 15_000), "limit"), side))
+        const { stop } = yield* it.work
+        yield* Effect.all([it.start, aWhile, stop, Effect.delay(it.send("yes"), millis), Effect.sleep(20_000), it.work])
+        assert.strictEqual(yield* it.result, winner)
+      })
+
+  law("a branch that waits for the permit of a suspended one holds no worker", function* () {
+    const it = yield* scenario(() => {
+      const permits = Semaphore.makeUnsafe(1)
+      return beside(permits.withPermit(signal("a")), permits.withPermit(signal("b")))
+    })
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.strictEqual(yield* it.state, "suspended")
+    yield* Effect.all([it.send("b"), it.send("a"), it.result])
+  })
+})
+
+for (const where of ["item", "race"] as const)
+  law(`an outage is no outcome of a queued item or a race: ${where}`, function* () {
+    let outages = where === "item" ? 11 : 1
+    const away = StoreError.make(new StoreError.Unavailable({ message: "away" }))
+    const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
+    const item = yield* queueWith(() => flaky)
+    const it = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))
+    yield* Effect.all([it.work, it.result])
+  })
+
+describe("what can't work is refused", () => {
+  const adds = counter.add(1)
+  const refused = [
+    [/can't wait for the signal "yes"/, transactional("asks", all(adds, signal("yes")))],
+    [/NothingToWaitFor/, transactional("waits", Tx.retry)],
+    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(all(adds, fails), { times: 1 }))]
+  ] as const
+  for (const [message, part] of refused)
+    law(`with a defect: ${message.source}`, function* () {
+      const it = yield* scenario((): Part => part)
+      yield* it.work
+      assert.match(String(yield* Effect.exit(it.result)), message)
+      assert.strictEqual(yield* counter.get, 0)
+    })
+
+  law("a child that waits for its parent", function* () {
+    let parent: Part = Effect.void
+    const child = yield* scenario(() => parent, { workflow: "Child" })
+    const it = yield* scenario(() => asChild(child))
+    parent = asChild(it)
+    yield* Effect.all([it.work, child.work])
+    assert.match(String(yield* Effect.exit(it.result)), /cannot await itself/)
+  })
+
+  for (const [message, value] of [
+    [/has returned a promise/, Promise.resolve(1)],
+    [/its result can't be stored/, 0.5]
+  ] as const)
+    law(`a step that has run stays owed: ${message.source}`, function* ({ log, undone }) {
+      let result: any = value
+      const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
+      const it = yield* scenario(() => all(undone(charge, "refund"), signal("never")))
+      yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
+      assert.match((yield* it.job)!.failure!, message)
+      result = 1
+      yield* Effect.all([it.resume, Effect.exit(it.result)])
+      assert.deepStrictEqual(log, ["refund"])
+    })
+
+  law("a transactional step that is interrupted inside counts once", function* () {
+    const left = [Effect.interrupt]
+    const pay = step(
+      "pay",
+      all(
+        adds,
+        Effect.suspend(() => left.shift() ?? Effect.void)
+      )
+    )
+    const it = yield* scenario(() => pay.annotateMerge(transactional("", Effect.void).annotations))
+    yield* Effect.all([it.work, it.result])
+    assert.strictEqual(yield* counter.get, 1)
+  })
+
+  law("a journal beyond maxJournalBytes stops, and can still be undone", function* ({ does, log, undone }) {
+    const large = undone(step("large", Effect.succeed("é".repeat(600))), "undo")
+    const it = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)!.failure!, /maxJournalBytes is 1000/)
+    assert.isTrue(Exit.hasInterrupts(yield* Effect.andThen(it.interrupt, Effect.exit(it.result))))
+    assert.deepStrictEqual(log, ["undo"])
+  })
+})
+
+law("a parent's cost grows linearly with its children, which end one by one", function* ({ counts }) {
+  let runs = 0
+  const child = yield* scenario((key) => Effect.sleep(50 * Number(key.split("/")[1])), {
+    workflow: "Child",
+    concurrency: 200
+  })
+  const it = yield* scenario((key) => {
+    runs++
+    return beside(...Array.from({ length: Number(key) }, (_, i) => child.workflow.execute({ key: `${key}/${i}` })))
+  })
+  const callsForEach = Effect.fnUntraced(function* (children: number) {
+    counts.calls = 0
+    yield* it.call(it.workflow.execute({ key: `${children}` }))
+    return counts.calls / children
+  })
+  yield* Effect.all([it.work, child.work])
+  const [few, many] = [yield* callsForEach(50), yield* callsForEach(200)]
+  assert.isAtMost(many, few * 1.1)
+  assert.strictEqual(runs, 2)
+})

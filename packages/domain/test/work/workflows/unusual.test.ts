@@ -1,0 +1,127 @@
+/** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
+import { assert } from "@effect/vitest"
+import { Deferred, Effect, Stream } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { all, asChild, aWhile, beside, fails, law } from "./laws.ts"
+
+law(
+  "a step that has ended after its Effect.timeout is too late in each replay",
+  function* ({ does, log, slow, undone }) {
+    const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
+    const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
+    const it = yield* scenario(() => all(decide, sleep("nap", 10_000), fails))
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["charge begins", "charge", "apologize", "refund"])
+  }
+)
+
+law("a run stays for a slow part of a stream, beside a signal", function* () {
+  const first = Stream.make(Effect.asVoid(signal("never")), aWhile).pipe(
+    Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
+    Stream.take(1)
+  )
+  const it = yield* scenario(() => Stream.runDrain(first))
+  yield* Effect.all([it.work, it.start, aWhile, aWhile])
+  assert.strictEqual(yield* it.state, "ended")
+})
+
+law("a step that releases a resource of the workflow's scope runs at the end", function* ({ does, log }) {
+  const rented = Workflow.provideScope(Effect.acquireRelease(does("rent"), () => does("return")))
+  const it = yield* scenario(() => all(rented, signal("go")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.deepStrictEqual([yield* it.state, log], ["suspended", ["rent"]])
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["rent", "return"])
+})
+
+law("a compensation that has a compensation stays done", function* ({ does, log }) {
+  const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
+  const it = yield* scenario(() =>
+    all(
+      Workflow.withCompensation(does("charge"), () => transfer),
+      fails
+    )
+  )
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["charge", "refund"])
+})
+
+law("a detached fork starts no step during the undoing", function* ({ does, log, slow }) {
+  const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
+  const it = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
+})
+
+law("an endless retry that waits for one signal is refused", function* () {
+  const it = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
+  yield* Effect.all([it.send("go"), it.work, it.start, aWhile])
+  assert.match((yield* it.job)!.failure!, /more than 20 times.*add the index/)
+  yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+})
+
+for (const detached of [false, true])
+  law(`a stopped child starts anew with { discard: true, detached: ${detached} }`, function* ({ does, log, undone }) {
+    const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+      workflow: "Child"
+    })
+    const start = (options = {}) => child.workflow.execute({ key: "a" }, { ...options, discard: true })
+    const loses = race(all(start(), signal("never")), sleep("limit", 3_000))
+    const it = yield* scenario(() => all(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
+    yield* Effect.all([it.work, child.work, it.result])
+    assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
+  })
+
+for (const [kind, make] of Object.entries({ plain: step, transactional }))
+  for (const millis of [500, 5_000])
+    law(
+      `the child of a ${kind} step stops when its branch loses after ${millis} ms`,
+      function* ({ does, log, undone }) {
+        const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+          workflow: "Child"
+        })
+        const start = make("start", child.workflow.execute({ key: "a" }, { discard: true }))
+        const loses = race(all(start, signal("never")), sleep("limit", millis))
+        const it = yield* scenario(() => all(loses, sleep("rest", 30_000)))
+        yield* Effect.all([it.work, child.work, it.result])
+        assert.deepStrictEqual(log, ["pack", "unpack"])
+      }
+    )
+
+law("an uninterruptible branch can wait for one that waits for a signal", function* () {
+  const isReady = yield* Deferred.make<void>()
+  const open = Deferred.succeed(isReady, undefined)
+  const it = yield* scenario(() => beside(all(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady))))
+  yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
+  assert.strictEqual(yield* Effect.ensuring(it.state, open), "ended")
+})
+
+law("two compensations whose races have one name both run", function* ({ does, log }) {
+  const book = (name: string) =>
+    Workflow.withCompensation(does(name), () => Effect.orDie(race(does(`cancel ${name}`), signal("by hand"))))
+  const it = yield* scenario(() => all(book("car"), book("room"), fails))
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
+})
+
+law("an interrupt undoes the steps before one whose result can't be stored", function* ({ does, log, undone }) {
+  const mail = step(
+    "mail",
+    // @effect-diagnostics-next-line lazyPromiseInEffectSync:off -- this is the mistake that the engine refuses
+    Effect.sync(() => Promise.resolve(log.push("mail")))
+  )
+  const it = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
+  yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
+  assert.deepStrictEqual([yield* it.state, log], ["ended", ["charge", "mail", "refund"]])
+})
+
+law("a transactional step starts a child anew that is still stopping", function* ({ does, log, undone }) {
+  const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+    workflow: "Child"
+  })
+  const again = transactional("again", child.workflow.execute({ key: "a" }, { discard: true }))
+  const it = yield* scenario(() => all(race(asChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
+  yield* Effect.all([it.work, child.work, it.result])
+  assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
+})

@@ -1,0 +1,173 @@
+/**
+ * Tests of features that Linda, the original tuple space, does not have: leases, time to live, notifications, and moves
+ * between spaces. Also tests of invalid input.
+ */
+import { assert, describe } from "@effect/vitest"
+import { Effect, Exit, Fiber, Option, Schema, Stream } from "effect"
+import { until } from "@weft/domain/test/until"
+import * as TupleSpace from "../../../src/TupleSpace.ts"
+import type { SuiteSpace } from "./suiteSpace.ts"
+import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf } from "./testHelpers.ts"
+import * as Changes from "@weft/domain/Changes"
+
+const { any, where } = TupleSpace
+
+export const extensionTests = ({ test }: Helpers): void => {
+  describe("leases, time to live, notifications", () => {
+    test(
+      "a leased tuple returns to its old position, and is a dead letter after too many returns",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        yield* space.out(["job", 1, "poison"])
+        yield* space.out(["job", 2, "good"])
+        for (let i = 0; i < 3; i++) {
+          const failed = yield* Effect.exit(
+            Effect.scoped(
+              Effect.flatMap(space.takeLeased(["job", any, any]), ({ returns, tuple }) => {
+                assert.deepStrictEqual([tuple[1], returns], [1, i])
+                return Effect.fail("boom")
+              })
+            )
+          )
+          assert.isTrue(Exit.isFailure(failed))
+        }
+        assert.deepStrictEqual(yield* space.takeDeadLetters, [["job", 1, "poison"]])
+        yield* Effect.scoped(Effect.flatMap(space.takeLeased(["job", any, any]), (lease) => lease.done))
+        assert.strictEqual(yield* space.count([any, any, any]), 0)
+      }),
+      { maxReturns: 2 }
+    )
+
+    test("a tuple is gone after its time to live", (space) =>
+      Effect.gen(function* () {
+        yield* space.out(["done", 1], { timeToLive: "1 hour" })
+        yield* space.out(["done", 2])
+        assert.strictEqual(yield* space.count(["done", any]), 2)
+        yield* withClockAhead(
+          Effect.gen(function* () {
+            assert.deepStrictEqual(yield* space.take(["done", any]), ["done", 2])
+            assert.strictEqual(yield* space.count(["done", any]), 0)
+          }),
+          3_600_001
+        )
+      }))
+
+    test("a tuple that expires at once reaches no waiting taker", (space) =>
+      Effect.gen(function* () {
+        const waiting = yield* Effect.forkChild(
+          Effect.all([space.read(["done", any]), space.take(["done", any])], { concurrency: 2 })
+        )
+        yield* waitUntilWaiting(space, 2)
+        yield* space.out(["done", 1], { timeToLive: 0 })
+        yield* space.out(["done", 2])
+        assert.deepStrictEqual(yield* Fiber.join(waiting), [
+          ["done", 2],
+          ["done", 2]
+        ])
+      }))
+
+    test("notify reports every match after its start, also a tuple that is taken at once", (space) =>
+      Effect.gen(function* () {
+        const notices: Array<unknown> = []
+        const listen = Stream.runForEach(space.notify(["done", any]), (notice) =>
+          Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[1]))
+        )
+        yield* Effect.forkChild(listen)
+        // It has started when it reports something.
+        yield* until(Effect.map(space.out(["done", 0]), () => notices.length > 0))
+        yield* space.takeAll(["done", any])
+        yield* Effect.forkChild(space.take(["done", any]))
+        yield* waitUntilWaiting(space, 1)
+        for (const n of [1, 2, 3]) {
+          yield* space.out(["sum", n])
+          yield* space.out(["done", n])
+        }
+        yield* until(() => notices.at(-1) === 3)
+        assert.deepStrictEqual(
+          notices.filter((number) => number !== 0),
+          [1, 2, 3]
+        )
+      }))
+
+    test("listen: notify has exactly the tuples that come afterwards", (space) =>
+      Effect.gen(function* () {
+        yield* space.out(["done", 1])
+        const notices = yield* Changes.listen(space.notify(["done", any]))
+        for (const n of [2, 3]) yield* space.out(["done", n])
+        assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 1)), [{ _tag: "Out", tuple: ["done", 2] }])
+      }).pipe(Effect.scoped))
+
+    test("notify reports tuples in their order, also a response to the one before", (space) =>
+      Effect.gen(function* () {
+        const notices: Array<unknown> = []
+        const listen = Stream.runForEach(space.notify([any, any]), (notice) =>
+          Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[0]))
+        )
+        yield* Effect.forkChild(listen)
+        yield* until(Effect.map(space.out(["done", 0]), () => notices.length > 0))
+        yield* Effect.forkChild(Effect.andThen(space.take(["sum", any]), space.out(["answer", 1])))
+        yield* waitUntilWaiting(space, 1)
+        yield* space.out(["sum", 1])
+        yield* until(() => notices.includes("sum") && notices.includes("answer"))
+        assert.deepStrictEqual(notices.slice(-2), ["sum", "answer"])
+      }))
+
+    test("collect moves tuples, copyCollect copies them", (space, other) =>
+      Effect.gen(function* () {
+        for (const n of [1, 2, 3]) yield* space.out(["done", n])
+        assert.strictEqual(yield* space.copyCollect(["done", any], other), 3)
+        assert.strictEqual(yield* space.collect(["done", where("isEven")], other), 1)
+        assert.strictEqual(yield* space.count(["done", any]), 2)
+        assert.strictEqual(yield* other.count(["done", any]), 4)
+      }))
+
+    test("tuples that were moved still expire", (space, other) =>
+      Effect.gen(function* () {
+        yield* space.out(["done", 1], { timeToLive: "1 hour" })
+        assert.strictEqual(yield* space.collect(["done", any], other), 1)
+        assert.strictEqual(yield* other.count(["done", any]), 1)
+        assert.strictEqual(yield* withClockAhead(other.count(["done", any]), 3_600_001), 0)
+      }))
+
+    test("collect is one step, even for a taker that gets a tuple by it and goes on at once", (space, other) =>
+      Effect.gen(function* () {
+        yield* space.out(["done", 1])
+        yield* space.out(["done", 2])
+        const taker = yield* Effect.forkChild(
+          Effect.andThen(other.take(["done", any]), space.takeIfPresent(["done", 2]))
+        )
+        yield* waitUntilWaiting(other, 1)
+        assert.strictEqual(yield* space.collect(["done", any], other), 2)
+        assert.isTrue(Option.isNone(yield* Fiber.join(taker)))
+        assert.deepStrictEqual(yield* other.readAll(["done", any]), [["done", 2]])
+      }))
+  })
+
+  describe("invalid input affects only its caller", () => {
+    test("a predicate that throws, an unknown one, a tuple of another shape", (space) =>
+      Effect.gen(function* () {
+        const good = yield* Effect.forkChild(space.take(["done", any]))
+        yield* waitUntilWaiting(space, 1)
+        const waiting = yield* Effect.forkChild(Effect.flip(space.take(["done", where("throws")])))
+        yield* waitUntilWaiting(space, 2)
+        yield* space.out(["done", 1])
+        assert.deepStrictEqual(yield* Fiber.join(good), ["done", 1])
+        yield* space.out(["done", 2])
+        assert.strictEqual(reasonOf(yield* Fiber.join(waiting)), "InvalidInput")
+        assert.strictEqual(reasonOf(yield* Effect.flip(space.take(["done", where("throws")]))), "InvalidInput")
+        // An untyped caller could pass these. The types reject them.
+        const untyped = space as unknown as {
+          take: (t: unknown) => Effect.Effect<unknown, unknown>
+          out: (t: unknown) => Effect.Effect<void, unknown>
+        }
+        assert.include(String(yield* Effect.flip(untyped.take(["done", where("isOdd")]))), `no predicate "isOdd"`)
+        for (const bare of [(n: number) => n > 0, Schema.Int]) {
+          assert.match(String(yield* Effect.flip(untyped.take(["done", bare]))), /InvalidInput.*(where|is)\(/)
+        }
+        assert.strictEqual(
+          reasonOf(yield* Effect.flip(untyped.out(["job", "x"]).pipe(Effect.andThen(untyped.out(["job", 1.5, 2]))))),
+          "InvalidInput"
+        )
+        assert.deepStrictEqual(yield* space.takeAll(["done", any]), [["done", 2]])
+      }))
+  })
+}
