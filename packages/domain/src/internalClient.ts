@@ -33,7 +33,8 @@ export { NoJobResult } from "./work/jobs/types/NoJobResult.ts"
 export { JobLost } from "./work/jobs/types/JobTypes.ts"
 export { type NoPromise, withoutPromise } from "./backend/input/promises.ts"
 export { runWorker } from "./work/jobs/worker/runWorker.ts"
-export { RunObserver, tracedSpanOf } from "./work/jobs/worker/observeRun.ts"
+export { RunObserver } from "./work/jobs/worker/observeRun.ts"
+export { tracedSpanOf } from "./stm/interop/spans.ts"
 export { describeCause, messageOf, RemoteFailure, shorten } from "./data/collections/queue/leases/describeCause.ts"
 export {
   exitWithinGrace,

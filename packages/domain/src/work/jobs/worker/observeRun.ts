@@ -14,6 +14,7 @@ import * as Tracer from "effect/Tracer"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import { messageOf, shorten } from "../../../data/collections/queue/leases/describeCause.ts"
 import { inTimeSlices } from "../../../data/sessions/TimeSlices.ts"
+import { isTraced, tracedSpanOf } from "../../../stm/interop/spans.ts"
 
 /** The buckets of the histograms, from 1 ms to 4.7 hours. */
 const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
@@ -49,15 +50,7 @@ const maxLoggedCharacters = 1_000
  */
 export const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
-const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
-
-/** Returns the current span of a fiber, unless that is a local span which no tracer collects. */
-export const tracedSpanOf = (fiber: Fiber.Fiber<unknown, unknown>): Tracer.AnySpan | undefined => {
-  const { span } = fiber.cache
-  return span?._tag === "Span" && !isTraced(fiber) ? undefined : span
-}
-
-/** Returns the ids of that span as a string, for the record of a job. */
+/** Returns the ids of a fiber's traced span as a string, for the record of a job. */
 export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
   const span = fiber && tracedSpanOf(fiber)
   if (span === undefined) return undefined
