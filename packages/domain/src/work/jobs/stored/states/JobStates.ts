@@ -73,8 +73,8 @@ const backoffAfterCrash = (crashes: number, seed: string): number =>
  */
 const maxLateMillis = 60_000
 
-/** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
-const unreadableMillis = { min: 1_000, max: 60_000 }
+/** Shortest and longest wait of a job that this process cannot read. Each further try costs the store a commit. */
+const unreadableMillis = { min: 15_000, max: 60_000 }
 
 const removed = { state: "removed" }
 
