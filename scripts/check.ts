@@ -7,6 +7,7 @@ import { spawn } from "node:child_process"
 import { once } from "node:events"
 import { text } from "node:stream/consumers"
 import { root } from "./files.ts"
+import { lessGarbageCollection } from "./programs.ts"
 
 interface Check {
   readonly name: string
@@ -36,6 +37,7 @@ const run = async (check: Check): Promise<readonly [boolean, number]> => {
   const flags = check.name === "publish" && process.argv.includes("--all") ? ["--", "--all"] : []
   const child = spawn("npm", ["run", "--silent", `check:${check.name}`, ...flags], {
     cwd: root,
+    env: { ...lessGarbageCollection, ...process.env },
     shell: process.platform === "win32"
   })
   const [out, errors, [status]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, "close")])

@@ -4,6 +4,9 @@ import { existsSync, statSync } from "node:fs"
 import { join, relative } from "node:path"
 import { root } from "./files.ts"
 
+/** Variables for tsc, which is written in Go. It keeps most of its memory, so collections waste a quarter of its time. */
+export const lessGarbageCollection = { GOGC: "off", GOMEMLIMIT: "6GiB" }
+
 const quoted = (argument: string): string => `"${argument.replaceAll('"', '\\"')}"`
 
 /**

@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process"
 import { mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { join, relative } from "node:path"
 import { root } from "../files.ts"
-import { runProgram } from "../programs.ts"
+import { lessGarbageCollection, runProgram } from "../programs.ts"
 import type { Block } from "./blocks.ts"
 
 const RUN_SECONDS_MAX = 150
@@ -31,7 +31,8 @@ export const write = (blocks: ReadonlyArray<Block>, folder: string): void => {
 /** Returns tsc's errors for each block, with the lines of the document. The list is empty if there are none. */
 export const compile = (blocks: ReadonlyArray<Block>, folder: string): ReadonlyMap<Block, ReadonlyArray<string>> => {
   if (blocks.length === 0) return new Map()
-  const { stderr, stdout } = runProgram("tsc", ["-p", folder, "--checkers", "1", "--pretty", "false"])
+  const env = { ...lessGarbageCollection, ...process.env }
+  const { stderr, stdout } = runProgram("tsc", ["-p", folder, "--checkers", "1", "--pretty", "false"], { env })
   const lines = `${stdout}${stderr}`.split("\n").filter((line) => line.trim() !== "")
   const claimed = new Set<string>()
   const result = new Map<Block, ReadonlyArray<string>>()
