@@ -143,12 +143,16 @@ const joinForNode = (name: string): Promise<void> => {
   return joinModules(join(staged, name), Object.values(exports).map(compiled), together)
 }
 
-/** Builds every package. Returns false if tsc reported errors, which have been printed. */
-export const build = async (): Promise<boolean> => {
+/**
+ * Builds every package. Returns false if tsc reported errors, which have been printed. Without `checksTypes`, tsc reports
+ * only errors of syntax and declarations that it can't write.
+ */
+export const build = async ({ checksTypes = true } = {}): Promise<boolean> => {
   rmSync(join(root, "dist"), { recursive: true, force: true })
   const names = packageNames()
   for (const name of names) project(name, names)
-  const { status } = runProgram("tsc", ["-b", "--checkers", "1", ...names.map((name) => join(projects, name))], {
+  const flags = ["--checkers", "1", ...(checksTypes ? [] : ["--noCheck"])]
+  const { status } = runProgram("tsc", ["-b", ...flags, ...names.map((name) => join(projects, name))], {
     stdio: "inherit"
   })
   for (const name of names) {

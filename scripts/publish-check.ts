@@ -3,7 +3,8 @@
  * (`test/consumer`) is compiled against copies installed in `dist/consumer/node_modules`, where Node does not strip
  * types, and run. Last, programs are bundled and run (`test/bundle`). Writes only to `dist/` and a temporary folder.
  *
- * With `--all`, attw also resolves the declarations of every entry. That takes as long as all the rest.
+ * `--all` adds three slow checks. The build checks the types of the sources, as `check:types` does. publint asks npm which
+ * files it would pack. attw resolves the declarations of every entry.
  */
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -15,7 +16,7 @@ import { checkBundles } from "../test/bundle/checks.ts"
 
 const consumer = join(root, "dist", "consumer")
 
-const withAttw = process.argv.includes("--all")
+const isAll = process.argv.includes("--all")
 
 const run = (cwd: string, command: string, args: ReadonlyArray<string>): boolean => {
   const { status, stderr, stdout } = runProgram(command, args, { cwd })
@@ -26,8 +27,8 @@ const run = (cwd: string, command: string, args: ReadonlyArray<string>): boolean
 const validate = (name: string): boolean => {
   const folder = join(staged, name)
   const results = [
-    run(root, "publint", [folder, "--strict"]),
-    !withAttw || run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
+    run(root, "publint", [folder, "--strict", "--pack", isAll ? "auto" : "false"]),
+    !isAll || run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
   ]
   const broken = brokenLinks(folder)
   for (const line of broken) console.log(line)
@@ -51,7 +52,7 @@ const report = (ok: boolean, what: string): boolean => {
   return ok
 }
 
-const built = report(await build(), "build")
+const built = report(await build({ checksTypes: isAll }), "build")
 const validated =
   built && names.map((name) => report(validate(name), `@weft/${name}: exports and links`)).every(Boolean)
 const consumed =
