@@ -3,11 +3,11 @@ import { join } from "node:path"
 import { defineConfig } from "vitest/config"
 import { LongestFirst } from "./scripts/tests/LongestFirst.ts"
 import { NotRunReporter } from "./scripts/tests/notRun.ts"
-import { projects } from "./scripts/tests/projects.ts"
+import { combined, projects } from "./scripts/tests/projects.ts"
 
-export default defineConfig({
+export default defineConfig(({ mode }) => ({
   test: {
-    projects: projects.map((test) => ({ test })),
+    projects: (mode === combined.name ? [combined] : projects).map((test) => ({ test })),
     reporters: ["minimal", new NotRunReporter()],
     sequence: { sequencer: LongestFirst },
     silent: "passed-only",
@@ -33,4 +33,4 @@ export default defineConfig({
     testTimeout: 180_000,
     hookTimeout: 180_000
   }
-})
+}))

@@ -1,6 +1,6 @@
 /**
- * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, or a vitest project.
- * The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
+ * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, `combined`, or a
+ * vitest project. The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
  * - Without a flag, it runs the checks and `projectsOfCi`, and stops at the first step that fails.
  * - `--all` runs every test with its fixed seed, and with those that have failed (`tests/failedSeeds.ts`).
@@ -15,7 +15,7 @@ import { checkRun, count, describeFailures, type Report, slowestFiles, type Test
 import { pathOf, root } from "./files.ts"
 import { runProgram } from "./programs.ts"
 import { type FailedSeed, failedSeeds } from "./tests/failedSeeds.ts"
-import { projectsOfCi } from "./tests/projects.ts"
+import { combined } from "./tests/projects.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
@@ -27,7 +27,7 @@ const { positionals, values } = parseArgs({ allowPositionals: true, options })
 const mode = values.search ? "search" : values.all ? "all" : "short"
 const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
 const { defaultSteps, variables } = {
-  short: { defaultSteps: ["check", ...projectsOfCi], variables: { WEFT_MEASURE: "1" } },
+  short: { defaultSteps: ["check", "quick", combined.name], variables: { WEFT_MEASURE: "1" } },
   all: { defaultSteps: ["check", "quick", "slow"], variables: { WEFT_MEASURE: "1" } },
   search: { defaultSteps: ["quick", "slow"], variables: { WEFT_SEED: seed } }
 }[mode]
@@ -57,7 +57,8 @@ const read = (path: string): Report | undefined => {
 const commandOf = (step: string): ReadonlyArray<string> => {
   if (step === "quick") return ["test", "--", "--reporter=minimal"]
   if (step === "slow") return ["run", "test:slow", "--", "--reporter=default"]
-  return ["exec", "--", "vitest", "run", `--project=${step}`, "--reporter=default"]
+  const choice = step === combined.name ? `--mode=${step}` : `--project=${step}`
+  return ["exec", "--", "vitest", "run", choice, "--reporter=default"]
 }
 
 const test = (step: string, command: ReadonlyArray<string>, env: Variables): TestRun => {

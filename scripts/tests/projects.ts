@@ -11,16 +11,48 @@ const testTimeout = 600_000
  */
 const onlyNode = { PATH: "/nonexistent", WEFT_ONLY_NODE: "1" }
 
+/**
+ * V8's defaults suit a program that has spare cores. In CI all cores are busy, and most code runs only for seconds. So a
+ * worker collects garbage less often and in one thread, and gives only very hot code to the costliest compiler.
+ */
+const execArgv = [
+  "--min-semi-space-size=64",
+  "--initial-old-space-size=1024",
+  "--single-threaded-gc",
+  "--invocation-count-for-turbofan=30000"
+]
+
+const slowProjectsOfCi = ["long", "integration", "simulation"]
+
 const slow = slowProjects.map((name) => ({
   name,
   include: name === "long" ? [...longFiles] : filesEndingIn(`.${name}.test.ts`),
+  // Other projects measure the memory of forked processes, which would inherit the flags.
+  execArgv: slowProjectsOfCi.includes(name) ? execArgv : [],
   testTimeout
 }))
 
 export const projects = [
-  { name: "quick", include: filesEndingIn(".test.ts"), exclude: slow.flatMap(({ include }) => include), env: onlyNode },
+  {
+    name: "quick",
+    include: filesEndingIn(".test.ts"),
+    exclude: slow.flatMap(({ include }) => include),
+    env: onlyNode,
+    execArgv
+  },
   ...slow
 ]
 
 /** What `.ci/run` runs for each change. */
-export const projectsOfCi = ["quick", "long", "integration", "simulation"]
+export const projectsOfCi = ["quick", ...slowProjectsOfCi]
+
+/**
+ * The slow projects of CI as one, for `vitest --mode=combined`. A worker serves only one project, and each new worker
+ * must load and optimize all code again. Also, simulations use the cores while other files wait for servers.
+ */
+export const combined = {
+  name: "combined",
+  include: slow.filter(({ name }) => slowProjectsOfCi.includes(name)).flatMap(({ include }) => include),
+  execArgv,
+  testTimeout
+}
