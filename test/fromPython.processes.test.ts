@@ -22,7 +22,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   LocalLock,
   Lock,
@@ -143,7 +142,18 @@ describe("TOSC", () => {
       DBytes.make("bytes").size
     ]
     equal(yield* Effect.all(sizes), [0, 0, 0, 0])
-    equal(yield* DStruct.make("struct", { fields: { n: Schema.Int }, initial: { n: 1 } }).get, { n: 1 })
+  })
+
+  translates(["DAny"], function* () {
+    const data = DDoc.make("any", { value: Schema.Struct({ n: Schema.Int, m: Schema.Int }), initial: { n: 1, m: 1 } })
+    yield* data.at("n").set(2)
+    // A write of another field is no conflict, so this needs no second attempt.
+    const beside = Effect.andThen(
+      data.at("n").update((n) => n + 1),
+      Tx.outside(data.at("m").set(5))
+    )
+    yield* Tx.transactWith(beside, { retry: Schedule.recurs(0) })
+    equal(yield* data.get, { n: 3, m: 5 })
   })
 })
 

@@ -19,7 +19,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Lock,
   Migrations,
@@ -77,7 +76,6 @@ const urgent = DPriorityQueue.make("urgent", { value })
 const map = DMap.make("map", { key: Schema.String, value })
 const set = DSet.make("set", { value })
 const ref = DRef.make("ref", { value, initial: 0 })
-const struct = DStruct.make("struct", { fields: { n: value }, initial: { n: 0 } })
 const doc = DDoc.make("doc", { value: Schema.Struct({ n: value }), initial: { n: 0 } })
 const bytes = DBytes.make("bytes")
 const idle = DJobs.make("idle", { value })
@@ -128,12 +126,6 @@ export const features: ReadonlyArray<Feature> = [
     set.size
   ),
   row("DRef", "writes", ref.update(plusOne), ref.get),
-  row(
-    "DStruct",
-    "writes",
-    struct.modifyField("n", plusOne),
-    Effect.map(struct.get, ({ n }) => n)
-  ),
   row(
     "DDoc",
     "writes",

@@ -11,7 +11,7 @@ import * as DMap from "@weft/domain/DMap"
 import * as DQueue from "@weft/domain/DQueue"
 import * as DRef from "@weft/domain/DRef"
 import * as DSet from "@weft/domain/DSet"
-import * as DStruct from "@weft/domain/DStruct"
+import * as DDoc from "@weft/domain/DDoc"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 
 export const UserId = Schema.String.pipe(Schema.brand("UserId"))
@@ -24,7 +24,10 @@ export const visits = DMap.make("visits", { key: Schema.Tuple([UserId, Schema.In
 export const inbox = DQueue.make("inbox", { value: Schema.String })
 export const motto = DRef.make("motto", { value: Schema.String, initial: "none" })
 export const tags = DSet.make("tags", { value: Schema.String })
-export const settings = DStruct.make("settings", { fields: { open: Schema.Boolean }, initial: { open: true } })
+export const settings = DDoc.make("settings", {
+  value: Schema.Struct({ open: Schema.Boolean }),
+  initial: { open: true }
+})
 export const count = DCounter.make("count")
 
 export const signUp = Tx.fn("signUp")(function* (user: User) {

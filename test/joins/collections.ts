@@ -14,7 +14,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Migrations,
   Move,
@@ -59,11 +58,6 @@ const set = subject(
   DSet.make("set", { value }),
   (h) => h.addMany([1, 2]),
   (h) => h.values()
-)
-const struct = subject(
-  DStruct.make("struct", { fields: { n: value }, initial: { n: 0 } }),
-  (h) => h.setField("n", 1),
-  (h) => h.get
 )
 const doc = subject(
   DDoc.make("doc", { value: Schema.Struct({ n: value }), initial: { n: 0 } }).at("n"),
@@ -218,17 +212,6 @@ export const collectionRows: ReadonlyArray<Row> = [
       evictExpired: (h) => h.evictExpired()
     },
     isRefused: { changes: (h) => h.changes(), follow: (h) => h.follow() }
-  }),
-  ...rowsOf("DStruct", struct, {
-    joins: {
-      get: (h) => h.get,
-      getField: (h) => h.getField("n"),
-      setField: (h) => h.setField("n", 7),
-      patch: (h) => h.patch({ n: 7 }),
-      modifyField: (h) => h.modifyField("n", next),
-      reset: (h) => h.reset
-    },
-    isRefused: { changes: (h) => h.changes() }
   }),
   ...rowsOf("DDoc", doc, {
     joins: { get: (h) => h.get, set: (h) => h.set(7), update: (h) => h.update(next) },

@@ -28,9 +28,9 @@ export const others: Record<string, string> = {
     ReplicatedThread.status ReplicatedThread.stopped Started.ended Started.stop Tokens.generate Tokens.hash
     WorkerHost.serve Workers.running`,
   "It is no operation: it makes a handle, a backend or a Layer, or is a plain value or function.": `
-    Api.barrier Api.bytes Api.coordination Api.counter Api.countersByKey Api.election Api.fn Api.implement Api.jobs
+    Api.barrier Api.bytes Api.coordination Api.counter Api.countersByKey Api.doc Api.election Api.fn Api.implement Api.jobs
     Api.latch Api.list Api.locks Api.map Api.mutex Api.of Api.priorityQueue Api.query Api.queue Api.readWriteLock
-    Api.ref Api.remote Api.semaphore Api.set Api.struct Api.topic Api.tupleSpace Atoms.make BackendRegistry.Registry
+    Api.ref Api.remote Api.semaphore Api.set Api.topic Api.tupleSpace Atoms.make BackendRegistry.Registry
     BackendRegistry.builtIn Backends.BackendConfig Backends.layer Backends.layerConfig Backends.withoutPassword
     BrowserClient.layer BrowserClient.layerConnection Catalog.StoredChecks CephBackend.defaultLimits
     CephBackend.layer CephBackend.layerConfig CephBackend.make Client.layer Collections.layerHandlers
@@ -38,8 +38,8 @@ export const others: Record<string, string> = {
     Coordination.latch Coordination.make Coordination.modes Coordination.mutex Coordination.readWriteLock
     Coordination.semaphore DBytes.make DCounter.byKey DCounter.make DDoc.make DDoc.migration DJobs.make
     DJobs.migration DList.make DList.migration DMap.indexed DMap.make DMap.migration DPriorityQueue.make
-    DPriorityQueue.migration DQueue.make DQueue.migration DRef.make DRef.migration DSet.make DStruct.make
-    DStruct.migration DStruct.migrationBack DTopic.make DTopic.migration FenceVerifier.make
+    DPriorityQueue.migration DQueue.make DQueue.migration DRef.make DRef.migration DSet.make
+    DTopic.make DTopic.migration FenceVerifier.make
     FileBackend.defaultCacheBytes FileBackend.defaultPageBytes FileBackend.layer FileBackend.layerConfig
     FileBackend.make InprocBackend.layer InprocBackend.make InprocBackend.of JobThreads.handler Key.StampSchema
     Live.client Live.clientOf LocalLock.make LocalLock.maxWaiters LocalTupleSpace.make Lock.make Lock.read

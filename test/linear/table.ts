@@ -11,7 +11,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Tx
 } from "@weft/domain"
@@ -317,25 +316,6 @@ const refRows = (value: Value, variant: string) =>
     linear: { changes }
   })
 
-const structRows = (value: Value, variant: string) => {
-  const struct = DStruct.make("struct", { fields: { n: value }, initial: { n: -1 } })
-  return rowsOf(
-    struct,
-    (h, all) => each(all, (n) => h.setField("n", n)),
-    variant
-  )("DStruct", {
-    constant: {
-      get: (h) => h.get,
-      getField: (h) => h.getField("n"),
-      setField: (h) => h.setField("n", 7),
-      patch: (h) => h.patch({ n: 7 }),
-      modifyField: (h) => h.modifyField("n", next),
-      reset: (h) => h.reset
-    },
-    linear: { changes }
-  })
-}
-
 const doc = DDoc.make("doc", { value: Schema.Record(Schema.String, value), initial: {} })
 const docRows = rowsOf(doc, (h, all) => h.set(Object.fromEntries(pairs(all))))("DDoc", {
   constant: {
@@ -499,7 +479,7 @@ const tupleRows = [
 ]
 
 const withValue = (value: Value, variant: string): ReadonlyArray<Row> =>
-  [plainMapRows, listRows, queueRows, topicRows, refRows, structRows].flatMap((rows) => rows(value, variant))
+  [plainMapRows, listRows, queueRows, topicRows, refRows].flatMap((rows) => rows(value, variant))
 
 export const table: ReadonlyArray<Row> = [
   ...withValue(value, ""),

@@ -19,7 +19,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Lock,
   Store,
@@ -135,9 +134,6 @@ const localRef = { ...ref, isLocal: true } as const
 const counter = subject((name) => DCounter.make(name), { produce: (h, n) => h.set(n) })
 const list = subject((name) => DList.make(name, { value }), { produce: (h, n) => h.append(n) })
 const bytes = subject((name) => DBytes.make(name), { produce: (h, n) => h.write(0, Uint8Array.of(n)) })
-const struct = subject((name) => DStruct.make(name, { fields: { n: value }, initial: { n: 0 } }), {
-  produce: (h, n) => h.setField("n", n)
-})
 const doc = subject((name) => DDoc.make(name, { value: Schema.Struct({ n: value }), initial: { n: 0 } }), {
   produce: (h, n) => h.at("n").set(n)
 })
@@ -223,7 +219,6 @@ export const table: Readonly<Record<string, Row>> = {
     (h) => h.changes(),
     (change) => "value" in change && change.value[0]
   ),
-  "DStruct.changes": streaming(struct, (h) => h.changes(), valueOf),
   "DDoc.changes": streaming(doc, (h) => h.changes(), valueOf),
   "StoreStatics.changes": streaming(
     subject((name) => DSet.make(name, { value: Schema.String }), {

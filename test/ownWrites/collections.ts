@@ -1,19 +1,6 @@
 /** Random calls of each operation of the collections. */
 import { Effect, Option, Schema, Stream } from "effect"
-import {
-  DBytes,
-  DCounter,
-  DDoc,
-  DList,
-  DMap,
-  DPriorityQueue,
-  DQueue,
-  DRef,
-  DSet,
-  DStruct,
-  DTopic,
-  Tx
-} from "@weft/domain"
+import { DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic, Tx } from "@weft/domain"
 import type { Stamp } from "@weft/domain/Key"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
 import { type Calls, duration, expiry, several, small, someOf, subject } from "./subject.ts"
@@ -152,23 +139,6 @@ const set = subject({
 })
 
 const field = (r: Prng) => r.pick(["a", "b"] as const)
-
-const struct = subject({
-  name: "a struct",
-  make: () => DStruct.make("struct", { fields: { a: value, b: value }, initial: { a: 0, b: 1 } }),
-  fills: ["setField"],
-  read: (h) => h.get,
-  rows: {
-    DStruct: {
-      get: (h) => h.get,
-      getField: (h, r) => h.getField(field(r)),
-      setField: (h, r) => h.setField(field(r), small(r)),
-      patch: (h, r) => h.patch(someOf(r, { a: small(r), b: small(r) }, 0.6)),
-      modifyField: (h, r) => h.modifyField(field(r), next),
-      reset: (h) => h.reset
-    }
-  }
-})
 
 const leaves = (r: Prng) => (r.chance(0.3) ? {} : { [field(r)]: small(r) })
 
@@ -403,7 +373,6 @@ export const collections = [
   list,
   ref,
   set,
-  struct,
   doc,
   queue,
   priorities,

@@ -15,7 +15,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Tx
 } from "@weft/domain"
@@ -32,7 +31,6 @@ const ada = { email: "ada@example.org", born: new Date(-4_861_728_000_000), tags
 const ref = DRef.make("ref", { value: Schema.BigInt, initial: 0n })
 const counter = DCounter.make("counter")
 const counters = DCounter.byKey("counters", { key: Text })
-const struct = DStruct.make("struct", { fields: { a: Int, b: Text }, initial: { a: 0, b: "" } })
 const map = DMap.make("map", { key: Schema.Tuple([Text, Int]), value: Schema.Finite, timeToLive: century })
 const users = DMap.indexed("users", {
   key: Text,
@@ -49,22 +47,7 @@ const topic = DTopic.make("topic", { value: Text, timeToLive: century })
 const jobs = DJobs.make("jobs", { value: Text, result: Int })
 const tuples = StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([Text, Int]) })
 
-export const collections = [
-  ref,
-  counter,
-  counters,
-  struct,
-  map,
-  users,
-  set,
-  list,
-  doc,
-  bytes,
-  queue,
-  ranked,
-  topic,
-  jobs
-]
+export const collections = [ref, counter, counters, map, users, set, list, doc, bytes, queue, ranked, topic, jobs]
 
 const fillJobs = Effect.gen(function* () {
   yield* jobs.add("dead", { id: "dead", name: "Welcome", maxAttempts: 1 })
@@ -80,7 +63,6 @@ export const fill = Effect.gen(function* () {
   yield* counter.add(-7)
   yield* counters.add("expiring", 3, { timeToLive: century })
   yield* counters.add("lasting", -4)
-  yield* struct.patch({ a: 1, b: "two" })
   yield* map.set(["a", -1], 0.5)
   yield* users.set("ada", ada)
   yield* set.addMany([3, -2, 1])
@@ -131,7 +113,6 @@ export const checkCollections = Effect.gen(function* () {
     ["expiring", 4],
     ["lasting", -4]
   ])
-  yield* has(struct.get, { a: 1, b: "two" })
   yield* has(map.entries(), [[["a", -1], 0.5]])
   yield* has(users.get("ada"), Option.some(ada))
   assert.equal((yield* Effect.flip(users.set("eve", ada))).reason._tag, "NotUnique")

@@ -12,7 +12,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Lock,
   type Store
@@ -81,9 +80,6 @@ export const uses: Record<string, Use> = {
   list: { run: (name, track) => track(DList.make(name, { value })).append(1) },
   counter: { run: (name) => DCounter.make(name).add(1) },
   bytes: { run: (name) => DBytes.make(name).write(0, Uint8Array.of(1)) },
-  struct: {
-    run: (name, track) => track(DStruct.make(name, { fields: { n: value }, initial: { n: 0 } })).setField("n", 1)
-  },
   doc: {
     run: (name, track) =>
       track(DDoc.make(name, { value: Schema.Struct({ n: value }), initial: { n: 0 } })).set({ n: 1 })

@@ -16,6 +16,7 @@ import type * as Schema from "effect/Schema"
 import type * as Coordination from "@weft/domain/Coordination"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { ByKey, DCounter } from "@weft/domain/DCounter"
+import type { DDoc } from "@weft/domain/DDoc"
 import type { DJobs } from "@weft/domain/DJobs"
 import type { DList } from "@weft/domain/DList"
 import type { DMap, MapTotal } from "@weft/domain/DMap"
@@ -24,7 +25,6 @@ import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
 import type { DQueue } from "@weft/domain/DQueue"
 import type { DRef } from "@weft/domain/DRef"
 import type { DSet } from "@weft/domain/DSet"
-import type { DStruct } from "@weft/domain/DStruct"
 import type { DTopic } from "@weft/domain/DTopic"
 import type { StoreKey } from "@weft/domain/extension"
 import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
@@ -36,6 +36,7 @@ import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/stubs.ts"
 import { counterKind } from "./collections/counter.ts"
 import { countersKind } from "./collections/counters.ts"
+import { docKind } from "./collections/doc.ts"
 import { jobsKind } from "./collections/jobs.ts"
 import type { CollectionKind, CollectionSchemas, Declaration, Declarations, Member } from "./collections/Kind.ts"
 import { type Check, type Client, memberOf } from "./collections/kinds.ts"
@@ -47,7 +48,6 @@ import { queueKind } from "./collections/queue.ts"
 import { refKind } from "./collections/ref.ts"
 import { functionMember, type ServerFunction } from "./collections/serverFunction.ts"
 import { setKind } from "./collections/set.ts"
-import { structKind } from "./collections/struct.ts"
 import { topicKind } from "./collections/topic.ts"
 import { storedTuplesMember } from "./collections/tuples/stored.ts"
 import { coordinationMember } from "./collections/locks/coordination.ts"
@@ -191,14 +191,9 @@ export const list = <const O extends OfValues>(name: string, options: O): Declar
 export const ref = <const O extends OfValues>(name: string, options: O): Declaration<DRef<Value<O>, any>, O> =>
   collection(refKind, name, options, { value: options.value })
 
-/** Declares a `DStruct`. */
-export const struct = <
-  const O extends InStore & { readonly fields: Readonly<Record<string, Schema.Constraint & SchemaHint>> }
->(
-  name: string,
-  options: O
-): Declaration<DStruct<{ readonly [N in keyof O["fields"]]: O["fields"][N]["Type"] }, any>, O> =>
-  collection(structKind, name, options, { fields: options.fields })
+/** Declares a `DDoc`. */
+export const doc = <const O extends OfValues>(name: string, options: O): Declaration<DDoc<Value<O>, any>, O> =>
+  collection(docKind, name, options, { value: options.value })
 
 /** Declares a `DCounter`. */
 export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> =>

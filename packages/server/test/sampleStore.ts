@@ -23,7 +23,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Sessions,
   Store,
@@ -49,8 +48,8 @@ export const tags = DSet.make("tags", { value: Schema.String })
 export const songs = DList.make("songs", { value: Schema.String })
 export const visits = DCounter.make("visits")
 export const title = DRef.make("title", { value: Schema.String, initial: "none" })
-export const profile = DStruct.make("profile", {
-  fields: { name: Schema.String, born: Schema.Date },
+export const profile = DDoc.make("profile", {
+  value: Schema.Struct({ name: Schema.String, born: Schema.Date }),
   initial: { name: "", born: new Date(0) }
 })
 export const settings = DDoc.make("settings", {
@@ -91,7 +90,7 @@ const fill = Effect.gen(function* () {
   yield* songs.appendAll(["one", "two", "three"])
   yield* visits.add(41)
   yield* title.set("Desk")
-  yield* profile.setField("born", new Date(1_000))
+  yield* profile.at("born").set(new Date(1_000))
   yield* settings.at("theme").at("size").set(14)
   yield* picture.append(new Uint8Array([1, 2, 3]))
   const reader = yield* news.subscribe("reader")

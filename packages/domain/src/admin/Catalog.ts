@@ -8,7 +8,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import * as SchemaAST from "effect/SchemaAST"
 import { StoreError } from "../backend/StoreError.ts"
 import * as Description from "../data/collections/base/Description.ts"
 import * as DBytes from "../data/collections/DBytes.ts"
@@ -17,7 +16,6 @@ import * as DList from "../data/collections/DList.ts"
 import * as DDoc from "../data/collections/doc/DDoc.ts"
 import * as DRef from "../data/collections/DRef.ts"
 import * as DSet from "../data/collections/DSet.ts"
-import * as DStruct from "../data/collections/DStruct.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import * as DPriorityQueue from "../data/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../data/collections/queue/DQueue.ts"
@@ -37,7 +35,7 @@ import { Store } from "../stm/store/Store.ts"
 import * as Operation from "../stm/run/Operation.ts"
 import { FirstLine } from "./archive/exportFormat.ts"
 
-/** A handle and its kind. `DStruct` and `DDoc` have only what was set: their initial values are not stored. */
+/** A handle and its kind. A `DDoc` has only what was set: its initial value is not stored. */
 export type Handle =
   | { readonly kind: "DBytes"; readonly handle: DBytes.DBytes<Store> }
   | { readonly kind: "DCounter"; readonly handle: DCounter.DCounter<Store> }
@@ -50,7 +48,6 @@ export type Handle =
   | { readonly kind: "DQueue"; readonly handle: DQueue.DQueue<unknown, Store> }
   | { readonly kind: "DRef"; readonly handle: DRef.DRef<unknown, Store> }
   | { readonly kind: "DSet"; readonly handle: DSet.DSet<Part, Store> }
-  | { readonly kind: "DStruct"; readonly handle: DStruct.DStruct<Readonly<Record<string, unknown>>, Store> }
   | { readonly kind: "DTopic"; readonly handle: DTopic.DTopic<unknown, Store> }
 
 /** A collection of a store. */
@@ -174,10 +171,9 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks
     readable = value
     const key = description.key && restoreSchema(description.key, checks)
     const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
-    // `DStruct` and `DDoc` have a codec for each field. `readerOf` can't decode such parts, so these two read only
-    // values of Schemas that are compatible with the newest.
-    const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
-    Description.of(opened.handle)!.base.registration.adopt(description, hasParts ? undefined : readerOf)
+    // A `DDoc` has a codec for each leaf. `readerOf` can't decode leaves, so a `DDoc` reads only values of Schemas that
+    // are compatible with the newest.
+    Description.of(opened.handle)!.base.registration.adopt(description, opened.kind === "DDoc" ? undefined : readerOf)
     return {
       ...opened,
       name,
@@ -247,20 +243,12 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
       return { kind, handle: DRef.make(name, { value, initial: undefined }) }
     case "DSet":
       return { kind, handle: DSet.make(name, { value: parts, partitionBy: "local" }) }
-    case "DStruct":
-      return { kind, handle: DStruct.make(name, { fields: fieldsOf(value), initial: {} }) }
     case "DTopic":
       return { kind, handle: DTopic.make(name, { value }) }
     default:
       if (kind === "TupleSpace") throw new TypeError("it is a tuple space")
       throw new TypeError(`a newer version of Weft made it: it is a ${kind}`)
   }
-}
-
-/** The Schemas of a record's fields. Its own Schema has each as an optional key. */
-const fieldsOf = ({ ast }: Schema.Constraint): Readonly<Record<string, Schema.Codec<unknown, unknown>>> => {
-  const fields = SchemaAST.isObjects(ast) ? ast.propertySignatures : []
-  return Object.fromEntries(fields.map(({ name, type }) => [name, Schema.make<Schema.Codec<unknown, unknown>>(type)]))
 }
 
 /** Reads the values of another schema of a collection. */

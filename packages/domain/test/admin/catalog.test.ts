@@ -25,7 +25,6 @@ import {
   DQueue,
   DRef,
   DSet,
-  DStruct,
   DTopic,
   Store
 } from "../../src/index.ts"
@@ -37,10 +36,6 @@ const cellar = {
   tags: DSet.make("tags", { value: Schema.String }),
   visits: DCounter.make("visits"),
   title: DRef.make("title", { value: Schema.String, initial: "none" }),
-  profile: DStruct.make("profile", {
-    fields: { name: Schema.String, home: Place },
-    initial: { name: "", home: { city: "" } }
-  }),
   inbox: DQueue.make("inbox", { value: Place }),
   urgent: DPriorityQueue.make("urgent", { value: Schema.String }),
   log: DList.make("log", { value: Schema.Boolean }),
@@ -55,7 +50,6 @@ const fill = Effect.gen(function* () {
   yield* cellar.tags.add("new")
   yield* cellar.visits.add(3)
   yield* cellar.title.set("Hello")
-  yield* cellar.profile.setField("home", { city: "Rome" })
   yield* cellar.inbox.offer({ city: "Oslo" })
   yield* cellar.urgent.offer("now", { priority: 1 })
   yield* cellar.log.append(true)

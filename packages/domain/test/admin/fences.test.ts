@@ -9,7 +9,7 @@ import { fails, gives } from "../support/collections/migrationLaws.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-const { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DStruct, DTopic } = Weft
+const { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic } = Weft
 const { Archive, Backup, Migrations, Tx } = Weft
 
 const key = Schema.String
@@ -58,15 +58,6 @@ const kinds = () => [
     DDoc.make("doc", { ...older, initial: one }),
     (c) => [c.set({ n: 2 }), c.at("n").set(3)],
     DDoc.make("doc", { ...newer, initial })
-  ),
-  kindOf(
-    DStruct.make("struct", { fields: Old.fields, initial: one }),
-    (c) => [c.setField("n", 2), c.reset],
-    DStruct.make("struct", {
-      fields: New.fields,
-      initial,
-      migrations: [DStruct.migration({ fields: Old.fields, initial: one }, up)]
-    })
   ),
   kindOf(DSet.make("set", { value: key }), (c) => [c.add("a"), c.add("b"), c.clear]),
   kindOf(DCounter.make("counter"), (c) => [c.add(1), c.reset]),

@@ -1,7 +1,7 @@
 /** The rules for migrations: no return to an earlier Schema, kept fields, and one result for each value. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Option, Schema, SchemaTransformation } from "effect"
-import { Catalog, DDoc, DJobs, DMap, DStruct, Migrations, Store } from "../../src/index.ts"
+import { Catalog, DDoc, DJobs, DMap, Migrations, Store } from "../../src/index.ts"
 import { fails, gives } from "../support/collections/migrationLaws.ts"
 
 type Any = Schema.Codec<any, any>
@@ -157,18 +157,18 @@ it.effect("an old release takes no stored field for a field that its own transfo
   }).pipe(inMemory)
 )
 
-it.effect("a record is made new by one of its fields, and its unset fields count as kept", () =>
+it.effect("a document is made new by one of its fields", () =>
   Effect.gen(function* () {
-    const first = { fields: { a: key, size: key }, initial: { a: 0, size: 7 } }
-    const second = { fields: { b: key, size: key }, initial: { b: 0, size: 7 } }
-    yield* DStruct.make("s", first).setField("a", 1)
-    const there = [DStruct.migration(first, ({ a, size }) => ({ b: a, size }))]
-    yield* Migrations.migrate(DStruct.make("s", { ...second, migrations: there }))
-    const migrations = [DStruct.migration(second, ({ b, size }) => ({ a: b, size }))]
-    assert.match(yield* errorsOf(DStruct.make("s", { ...first, migrations })), /storedVersion: 2/)
-    const fields = { ...first.fields, a: key.annotate({ storedVersion: 2 }) }
-    const third = DStruct.make("s", { ...first, fields, migrations })
-    yield* third.setField("size", 8)
+    const first = { value: Schema.Struct({ a: key, size: key }), initial: { a: 0, size: 7 } }
+    const second = { value: Schema.Struct({ b: key, size: key }), initial: { b: 0, size: 7 } }
+    yield* DDoc.make("s", first).at("a").set(1)
+    const there = [DDoc.migration(first.value, ({ a, size }) => ({ b: a, size }))]
+    yield* Migrations.migrate(DDoc.make("s", { ...second, migrations: there }))
+    const migrations = [DDoc.migration(second.value, ({ b, size }) => ({ a: b, size }))]
+    assert.match(yield* errorsOf(DDoc.make("s", { ...first, migrations })), /storedVersion: 2/)
+    const value = Schema.Struct({ a: key.annotate({ storedVersion: 2 }), size: key })
+    const third = DDoc.make("s", { ...first, value, migrations })
+    yield* third.at("size").set(8)
     yield* gives(third.get, { a: 1, size: 8 })
   }).pipe(inMemory)
 )

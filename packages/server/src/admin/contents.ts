@@ -88,23 +88,15 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
       return [countersPart(entry)]
     case "DDoc":
     case "DRef":
-    case "DStruct":
       return single(Effect.map(wholeValue(entry), fields))
     case "DBytes":
       return single(Effect.map(entry.handle.size, (bytes) => ({ bytes })))
   }
 }
 
-/**
- * Reads the value of a collection that has only one. A value that was never set is `null`, and such a field of a struct
- * is left out, because only the application knows the initial values.
- */
-export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef" | "DStruct">): Read<unknown> => {
-  if (entry.kind !== "DStruct") return Effect.map(entry.handle.get, (found) => found ?? null)
-  return Effect.map(entry.handle.get, (record) =>
-    Object.fromEntries(Object.entries(record).filter(([, field]) => field !== undefined))
-  )
-}
+/** Reads the value of a collection that has only one. A ref that was never set is `null`. */
+export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef">): Read<unknown> =>
+  Effect.map(entry.handle.get, (found) => found ?? null)
 
 const setPart = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",

@@ -12,7 +12,7 @@ import { withoutPatterns } from "./Viewer.ts"
 /** Collections that are read at once. A remote store gets their reads in a few calls, so 1,000 cost few round trips. */
 export const manyAtOnce = { concurrency: 128 }
 
-const plainKinds = new Set(["DBytes", "DCounter", "DCounterByKey", "DDoc", "DList", "DMap", "DRef", "DSet", "DStruct"])
+const plainKinds = new Set(["DBytes", "DCounter", "DCounterByKey", "DDoc", "DList", "DMap", "DRef", "DSet"])
 
 /** Returns the names to open, and the other collections. A workflow is recognized by its journal. */
 export const splitByNeed = (kinds: ReadonlyArray<readonly [name: string, kind: string]>) => {

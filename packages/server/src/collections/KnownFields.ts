@@ -2,7 +2,7 @@
  * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
  * update would remove them.
  *
- * So each update describes the client's Schema (`known`), and the tables of maps, refs, lists, structs and documents
+ * So each update describes the client's Schema (`known`), and the tables of maps, refs, lists and documents
  * run the update through `guard`. It refuses the update if the stored value has a field that the description lacks at
  * that place. `sentFields.ts` has the opposite case.
  */

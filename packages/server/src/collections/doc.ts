@@ -6,10 +6,12 @@ import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
 import * as Stream from "effect/Stream"
 import type { Change, Options } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
-import { DocNode, JsonCodec } from "@weft/domain/internal"
+import { JsonCodec } from "@weft/domain/internal"
+import { docChildOf, noSuchDocChild } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -39,27 +41,36 @@ const misfit =
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
-  private readonly root: DocNode
-  private readonly fields = new WeakMap<DocNode, KnownFields>()
+  private readonly root: SchemaAST.AST
+  private readonly fields = new WeakMap<SchemaAST.AST, KnownFields>()
+  private readonly codecs = new WeakMap<SchemaAST.AST, Schema.Codec<unknown, Schema.Json, any, any>>()
 
   constructor(schema: Schema.Constraint) {
-    this.root = new DocNode(schema.ast)
+    this.root = schema.ast
   }
 
-  private node(keys: Path): DocNode | undefined {
-    return keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.root)
+  private astAt(keys: Path): SchemaAST.AST | undefined {
+    return keys.reduce<SchemaAST.AST | undefined>((above, key) => above && docChildOf(above, key), this.root)
+  }
+
+  /** Appends a key to a path of the document `name`. Throws `RangeError` if the Schema has no such part. */
+  childPath(name: string, keys: Path, key: string): Path {
+    const ast = this.astAt(keys)!
+    if (docChildOf(ast, key) === undefined) throw noSuchDocChild([JSON.stringify(name), ...keys].join("."), ast, key)
+    return [...keys, key]
   }
 
   /** The fields of a part that the document has. */
   fieldsOf(keys: Path): KnownFields {
-    const node = this.node(keys)!
-    if (!this.fields.has(node)) this.fields.set(node, new KnownFields(node.schema))
-    return this.fields.get(node)!
+    const ast = this.astAt(keys)!
+    if (!this.fields.has(ast)) this.fields.set(ast, new KnownFields(Schema.make<Schema.Top>(ast)))
+    return this.fields.get(ast)!
   }
 
   private codec(keys: Path): Schema.Codec<unknown, Schema.Json, any, any> | undefined {
-    const node = this.node(keys)
-    return node && JsonCodec.of(node.schema)
+    const ast = this.astAt(keys)
+    if (ast !== undefined && !this.codecs.has(ast)) this.codecs.set(ast, JsonCodec.of(Schema.make<Schema.Top>(ast)))
+    return ast && this.codecs.get(ast)
   }
 
   toJson(keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {
@@ -100,12 +111,17 @@ class PartCodec {
 }
 
 const docTable = (h: AnyDoc, parts: PartCodec) => {
-  const partAt = (keys: Path) => keys.reduce((above, key) => above.at(key), h)
+  const partAt = (keys: Path) =>
+    // The cast is right: the Schema has the path, so `at` throws only for a key that the store can't hold.
+    Effect.try({ try: () => keys.reduce((above, key) => above.at(key), h), catch: (error) => error as StoreError })
   /** Calls `run` with the part at a path, and the value that was sent. Fails if there is no such part. */
   const withPart = <A>(
     sent: PartJson & { readonly path: Path },
     run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
-  ) => Effect.flatMap(parts.fromJson(sent.path, sent, h.name), (value) => run(partAt(sent.path), value))
+  ) =>
+    Effect.flatMap(parts.fromJson(sent.path, sent, h.name), (value) =>
+      Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
+    )
   const jsonOf = (doc: AnyDoc) => Effect.flatMap(doc.get, (value) => parts.toJson(doc.path, value))
   const changesOf = (doc: AnyDoc, from: Options["from"]) =>
     Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
@@ -131,19 +147,15 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
 
 type DocTable = ReturnType<typeof docTable>
 
-/**
- * Makes the client's handle of one part. `local` is the same part of the real document. It runs no operation here, and
- * only gives the paths of its parts.
- */
-const docHandle = (stub: Stub<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<any, Remote> => {
+/** Makes the client's handle of one part. */
+const docHandle = (stub: Stub<DocTable>, keys: Path, parts: PartCodec): DDoc<any, Remote> => {
   const { listen, name, send } = stub
-  const { path: keys } = local
   const get = send("get", { path: keys })
   const sent = (value: unknown) => Effect.map(parts.toJson(keys, value), (json) => ({ path: keys, ...json }))
   return {
     name,
     path: keys,
-    at: (key) => docHandle(stub, local.at(key), parts),
+    at: (key) => docHandle(stub, parts.childPath(name, keys, key), parts),
     get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
@@ -165,5 +177,5 @@ export interface DocKind extends KindTypes {
 
 export const docKind = collectionKind<DocKind>(["DDoc"], (handle, { value }) => {
   const parts = new PartCodec(value!)
-  return { table: docTable(handle, parts), client: (stub) => docHandle(stub, handle, parts) }
+  return { table: docTable(handle, parts), client: (stub) => docHandle(stub, [], parts) }
 })

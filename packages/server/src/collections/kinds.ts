@@ -25,7 +25,6 @@ import { queueKind } from "./queue.ts"
 import { refKind } from "./ref.ts"
 import { functionKind } from "./serverFunction.ts"
 import { setKind } from "./set.ts"
-import { structKind } from "./struct.ts"
 import { topicKind } from "./topic.ts"
 import { storedTuplesKind } from "./tuples/stored.ts"
 
@@ -37,7 +36,6 @@ export const kinds = [
   refKind,
   counterKind,
   countersKind,
-  structKind,
   listKind,
   jobsKind,
   topicKind,

@@ -1,20 +1,7 @@
 /** The page and the command line find jobs and change them, free locks, and read every kind of collection. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Fiber, Latch, Layer, Logger, Schedule, Schema } from "effect"
-import {
-  Backend,
-  DBytes,
-  DCounter,
-  DDoc,
-  DJobs,
-  DList,
-  DQueue,
-  DRef,
-  DSet,
-  DStruct,
-  Sessions,
-  Store
-} from "@weft/domain"
+import { Backend, DBytes, DCounter, DDoc, DJobs, DList, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { withLongLease } from "@weft/domain/test/patience"
@@ -148,7 +135,6 @@ it.live("the page and the command line read every kind of collection", () =>
       visits.add(42),
       DRef.make("theme", { value: Theme, initial: { dark: false } }).set({ dark: true }),
       DDoc.make("doc", { value: Theme, initial: { dark: false } }).set({ dark: true }),
-      DStruct.make("record", { fields: Theme.fields, initial: { dark: false } }).patch({ dark: true }),
       DBytes.make("logo").append(new TextEncoder().encode("hi")),
       DSet.make("tags", { value: Schema.String }).addMany(["a", "b"]),
       DList.make("steps", { value: Schema.String }).appendAll(["one", "two", "three"]),
@@ -158,7 +144,6 @@ it.live("the page and the command line read every kind of collection", () =>
       "get visits": "0 42",
       "get theme --json": '0 {"dark":true}',
       "get doc --json": '0 {"dark":true}',
-      "get record --json": '0 {"dark":true}',
       "get logo": "0 hi",
       "get logo --json": '0 "aGk="',
       "get tags a": "0 a",

@@ -10,8 +10,7 @@ const maxGzippedBytes = 125_000
 
 it("a typical page has nothing of the engine or the server, and stays below 125 kB", async () => {
   const { code, modules } = await bundlePage()
-  const heavy =
-    /\/transaction\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
+  const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
 })

@@ -23,7 +23,7 @@ const api = {
   set: Api.set("set", { value }),
   list: Api.list("list", { value }),
   ref: Api.ref("ref", { value, initial: 0n }),
-  struct: Api.struct("struct", { fields: { value } }),
+  doc: Api.doc("doc", { value: Schema.Struct({ sums: Schema.Record(Schema.String, value) }), initial: { sums: {} } }),
   counter: Api.counter("counter", { storeName: "other" }),
   bytes: Api.bytes("bytes"),
   queue: Api.queue("queue", { value }),
@@ -45,7 +45,7 @@ const collections = Api.implement(api, {
   set: Domain.DSet.make("set", api.set.options),
   list: Domain.DList.make("list", api.list.options),
   ref: Domain.DRef.make("ref", api.ref.options),
-  struct: Domain.DStruct.make("struct", { ...api.struct.options, initial: { value: 0n } }),
+  doc: Domain.DDoc.make("doc", api.doc.options),
   counter: Domain.DCounter.make("counter", { store: Other }),
   bytes: Domain.DBytes.make("bytes"),
   queue: Domain.DQueue.make("queue", api.queue.options),
@@ -84,9 +84,9 @@ it("the compiler refuses a server that differs from the declarations, and a clie
 
 it.live("handles from declarations have the types and errors of the real ones", () =>
   Effect.gen(function* () {
-    const { leaders, players, ranked, twice } = Api.remote(api)
+    const { doc, leaders, players, ranked, twice } = Api.remote(api)
     const port = yield* serve(Collections.rpcs(game), Collections.layerHandlers(game))
-    const rest = { ranked: collections.ranked, twice: collections.twice }
+    const rest = { doc: collections.doc, ranked: collections.ranked, twice: collections.twice }
     const restPort = yield* serve(Collections.rpcs(rest), Collections.layerHandlers(rest))
     const at = (port: number) => Effect.provide(Layer.provide(Collections.layerRemote(api), protocol(port)))
     const ada = { points: 1, seen: new Date(0) }
@@ -99,6 +99,12 @@ it.live("handles from declarations have the types and errors of the real ones", 
       yield* ranked.offer(yield* twice({ value: 2n }), { priority: 1 })
       assert.deepStrictEqual(yield* ranked.poll, Option.some(4n))
       assert.strictEqual(yield* Effect.flip(twice({ value: -1n })), "negative")
+      const sums = doc.at("sums")
+      yield* sums.at("ada").update((sum = 0n) => sum + 2n)
+      assert.deepStrictEqual(yield* doc.get, { sums: { ada: 2n } })
+      assert.strictEqual((yield* Effect.flip(sums.at("a".repeat(100_000)).set(1n))).reason._tag, "LimitExceeded")
+      // @ts-expect-error: the Schema has no such field
+      assert.throws(() => doc.at("sum"), '"doc" has no part "sum". It has: sums')
     }).pipe(at(restPort))
   }).pipe(Effect.provide(Domain.Store.layerMemory))
 )

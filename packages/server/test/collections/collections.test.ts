@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { describe, expect, it } from "vitest"
-import { DCounter, DMap, DQueue, DRef, DStruct, Store, type StoreError, Tx } from "@weft/domain"
+import { DCounter, DMap, DQueue, DRef, DDoc, Store, type StoreError, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -30,8 +30,8 @@ const collections = {
   box: DQueue.make("box", { value: Schema.Number, capacity: 1 }),
   total: DCounter.make("total"),
   clock: DRef.make("clock", { value: Schema.Number, initial: 0 }),
-  form: DStruct.make("form", {
-    fields: { hits: Schema.Number, note: Schema.String, sent: Schema.Date },
+  form: DDoc.make("form", {
+    value: Schema.Struct({ hits: Schema.Number, note: Schema.String, sent: Schema.Date }),
     initial: { hits: 0, note: "", sent: new Date(0) }
   })
 }
@@ -99,11 +99,12 @@ describe("over every format", () => {
               [["b", -1n], { name: "Bob", age: 2n ** 70n }]
             ])
             expect(yield* client.users.values()).toHaveLength(2)
-            yield* client.form.patch({ note: "x", sent: new Date(7) })
-            const fields = yield* client.form.changes({ from: 0 }).pipe(Stream.take(2), Stream.runCollect)
+            yield* client.form.set({ hits: 0, note: "x", sent: new Date(7) })
+            const fields = yield* client.form.changes({ from: 0 }).pipe(Stream.take(3), Stream.runCollect)
             expect(fields).toMatchObject([
-              { key: "note", value: "x" },
-              { key: "sent", value: new Date(7) }
+              { key: ["hits"], value: 0 },
+              { key: ["note"], value: "x" },
+              { key: ["sent"], value: new Date(7) }
             ])
             const error = yield* Effect.flip(client.total.add(0.5))
             expect([error._tag, error.reason._tag]).toEqual(["StoreError", "InvalidInput"])
@@ -128,9 +129,9 @@ describe("functions run at the client", () => {
         yield* eight(client.users.modify(key, older))
         yield* eight(client.users.modifyAt(key, Option.map(older)))
         yield* eight(client.clock.update((n) => n + 1))
-        yield* eight(client.form.modifyField("hits", (n) => n + 1))
+        yield* eight(client.form.at("hits").update((n) => n + 1))
         expect(yield* client.users.get(key)).toEqual(Option.some({ name: "", age: 16n }))
-        expect([yield* client.clock.get, yield* client.form.getField("hits")]).toEqual([8, 8])
+        expect([yield* client.clock.get, yield* client.form.at("hits").get]).toEqual([8, 8])
         yield* client.users.modifyAt(key, () => Option.none())
         expect(yield* client.users.isEmpty).toBe(true)
       })

@@ -10,20 +10,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
 import { expect, it } from "vitest"
-import {
-  DBytes,
-  DCounter,
-  DDoc,
-  DJobs,
-  DList,
-  DMap,
-  DPriorityQueue,
-  DRef,
-  DSet,
-  DStruct,
-  DTopic,
-  Store
-} from "@weft/domain"
+import { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DRef, DSet, DTopic, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
@@ -104,18 +91,6 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["getAndUpdate", next],
       ["modify", (n: number) => ["result", n + 1]],
       ["compareAndSet", "empty", 2]
-    ]
-  },
-  DStruct: {
-    make: () =>
-      DStruct.make("it", { fields: { a: value, b: Schema.UndefinedOr(Schema.String) }, initial: { a: 0, b: "b" } }),
-    prepare: [["reset"]],
-    content: ["get"],
-    calls: [
-      ["getField", "a"],
-      ["setField", "a", 1],
-      ["patch", { a: 1, b: "c" }],
-      ["modifyField", "a", next]
     ]
   },
   DDoc: {

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DStruct, DTopic, Migrations, Store } from "@weft/domain"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, DTopic, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -56,7 +56,6 @@ it("a client that lacks a field can't lose it by an update, and updates values w
       map: DMap.make("map", { key: String, value }),
       ref: DRef.make("ref", { value, initial }),
       list: DList.make("list", { value }),
-      struct: DStruct.make("struct", { fields: value.fields, initial }),
       doc: DDoc.make("doc", { value, initial })
     }
   }
@@ -67,13 +66,7 @@ it("a client that lacks a field can't lose it by an update, and updates values w
   const [newer, older] = [Collections.remote(theirs), Collections.remote(ours)]
   const [withZip, moved] = [{ homes: { main: { city: "Oslo", zip: "1" } } }, { homes: { main: { city: "Rome" } } }]
   const setAll = (value: typeof moved) =>
-    Effect.all([
-      newer.map.set("k", value),
-      newer.ref.set(value),
-      newer.list.prepend(value),
-      newer.struct.patch(value),
-      newer.doc.set(value)
-    ])
+    Effect.all([newer.map.set("k", value), newer.ref.set(value), newer.list.prepend(value), newer.doc.set(value)])
   const updates: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
     older.map.modify("k", () => moved),
     older.map.modifyAt("k", () => Option.some(moved)),
@@ -85,7 +78,6 @@ it("a client that lacks a field can't lose it by an update, and updates values w
     older.ref.getAndSet(moved),
     Effect.flatMap(older.ref.getVersioned, ({ version }) => older.ref.compareAndSet(version, moved)),
     older.list.set(0, moved),
-    older.struct.modifyField("homes", () => moved.homes),
     older.doc.at("homes").update(() => moved.homes)
   ]
   return run(
@@ -159,7 +151,6 @@ const withAddress = (address: Schema.Codec<any>) => {
   const initial = { homes: {} }
   return {
     map: DMap.make("map", { key: String, value }),
-    struct: DStruct.make("struct", { fields: value.fields, initial }),
     doc: DDoc.make("doc", { value, initial }),
     queue: DQueue.make("queue", { value }),
     topic: DTopic.make("topic", { value }),
@@ -180,11 +171,10 @@ const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses)
 })
 
 const writesOf = (record: Addresses, main: object) => {
-  const { doc, jobs, map, queue, struct, topic } = Collections.remote(record)
+  const { doc, jobs, map, queue, topic } = Collections.remote(record)
   const value = { homes: { main } }
   const writes: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
     map.setMany([["k", value]]),
-    struct.patch(value),
     doc.at("homes").set(value.homes),
     queue.offer(value),
     topic.publish(value),

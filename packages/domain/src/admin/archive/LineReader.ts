@@ -49,11 +49,10 @@ export class LineReader {
     this.collection = collection
     this.schemas = schemas
     const { registration } = collection.base
-    const { fields, key, kind, value } = collection.description
+    const { key, kind, value } = collection.description
     const comparison = registration.isAdopted ? undefined : new Comparison(registration, schemas.stored)
     this.verdicts = comparison === undefined ? [] : schemas.stored.records.map((each) => comparison.verdictOn(each))
-    const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
-    this.own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
+    this.own = comparison?.own && { number: comparison.own.number, codecAt: value && partsOf(kind, value) }
     this.keyTests = schemas.descriptions.map((description, i) => {
       // A key Schema with a type of the application's own can't be restored. Any key is accepted then.
       const restored = () =>

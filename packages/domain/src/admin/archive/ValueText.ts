@@ -7,7 +7,6 @@
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import * as SchemaAST from "effect/SchemaAST"
 import type { Key } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
 import { headerBytes, withSchemaNumber } from "../../core/values/ValueCodec.ts"
@@ -21,7 +20,7 @@ import type { Codec } from "../../data/schema/Codec.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
 import type { Description } from "../../data/schema/SchemaRecords.ts"
 
-/** The field of a `DStruct`, or the keys that lead to a leaf of a `DDoc`. Empty for all other kinds. */
+/** The keys that lead to a leaf of a `DDoc`. Empty for all other kinds. */
 export type Path = ReadonlyArray<string>
 
 /** Returns the codec of the cell at a path, or `undefined` if the Schema has no such part. */
@@ -41,16 +40,8 @@ export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
       return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
     }
   }
-  const partOf = (ast: SchemaAST.AST): CellSchema => {
-    const part = Schema.make<Schema.Top>(ast)
-    return { schema: part, codec: codecOf(part) }
-  }
-  if (kind !== "DStruct" || !SchemaAST.isObjects(schema.ast)) {
-    const whole = partOf(schema.ast)
-    return () => whole
-  }
-  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, partOf(type)]))
-  return ([field]) => fields.get(field!)
+  const whole = { schema, codec: codecOf(schema) }
+  return () => whole
 }
 
 /** A value as its bytes, with schema number 0. */

@@ -15,7 +15,7 @@ import { type Collection, presenceMarker } from "../../data/collections/base/Col
 import { listEndKey } from "../../data/collections/base/Items.ts"
 import type { Description } from "../../data/collections/base/Description.ts"
 import type { CounterCells, Period } from "../../data/collections/counters/CounterCells.ts"
-import { markerOf } from "../../data/collections/base/Parts.ts"
+import { markerOf } from "../../data/collections/doc/DocMigration.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../data/collections/queue/QueueCells.ts"
 import { KeyOf, StampSchema } from "../../data/schema/Key.ts"
@@ -177,32 +177,27 @@ const bytesLayout = (base: Collection<any>): Layout => {
 }
 
 /**
- * One line for each field of a `DStruct`, or each leaf of a `DDoc`. A line with an empty path stands for the object's
- * *marker* cell (`Parts.ts`). That cell says that a `DDoc` no longer has its initial value, and up to which schema the
- * object is migrated.
+ * One line for each leaf of a `DDoc`. A line with an empty path stands for the marker cell (`DocMigration.ts`). That
+ * cell says that the object no longer has its initial value, and up to which schema the object is migrated.
  */
-const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout => {
+const docLayout = (base: Collection<any>): Layout => {
   const marker = markerOf(base)
   const whole = Schema.Struct({ path: Schema.Tuple([]) })
-  const part: Schema.Codec<Line, unknown> =
-    kind === "DDoc"
-      ? Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
-      : Schema.Struct({ field: Schema.String, value })
-  const pathOf = ({ field, path = [field] }: Line): ReadonlyArray<string> => path
+  const leaf = Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
+  const pathOf = ({ path }: Line): ReadonlyArray<string> => path
   return {
     ranges: [onlyKey(marker), keysWithin(base.items)],
-    schemaOf: ({ path }) => (path?.length === 0 ? whole : part),
+    schemaOf: ({ path }) => (path?.length === 0 ? whole : leaf),
     pathOf,
     read: ({ key, value }) => {
       if (key === marker)
         return schemaNumberOf(value.bytes) === 0 ? undefined : { path: [], schema: schemaNumberOf(value.bytes) }
-      const path = decodeFrom(key, base.items.length)
-      return kind === "DDoc" ? { path, value } : { field: path[0], value }
+      return { path: decodeFrom(key, base.items.length), value }
     },
     write: (tx, line) => {
       const path = pathOf(line)
       if (path.length === 0) return tx.set(marker, new Value(encodeString("", line["schema"])))
-      if (kind === "DDoc" && tx.get(marker) === undefined) tx.set(marker, presenceMarker)
+      if (tx.get(marker) === undefined) tx.set(marker, presenceMarker)
       tx.set(base.items + path.map((key) => encodePart(key)).join(""), line["value"])
     }
   }
@@ -258,8 +253,7 @@ export const layoutOf = ({ base, counterCells, kind, queueCells }: Description):
     case "DCounterByKey":
       return countersLayout(counterCells!)
     case "DDoc":
-    case "DStruct":
-      return partsLayout(base, kind)
+      return docLayout(base)
     case "DJobs":
       return jobLayout(base)
     case "DList":

@@ -169,7 +169,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: Hint<"For fields, use DStruct.make. For a key, use DMap.make"> & MakeOptions<S, Id>
+  options: Hint<"For fields, use DDoc.make. For a key, use DMap.make"> & MakeOptions<S, Id>
 ): DRef<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DRef.make", options, ["migrations", "timeToLive"])
   const { initial, store, value } = options

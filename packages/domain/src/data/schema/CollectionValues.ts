@@ -46,7 +46,7 @@ import { addWriteFence } from "../../stm/run/writeFences.ts"
  * Says when migrations run, for a collection that can't run them at each read of a value.
  *
  * - `onWhole`: the collection stores one object in many cells, as a `DDoc` does. A migration converts that whole object
- *   (`collections/base/Parts.ts`).
+ *   (`collections/doc/DocMigration.ts`).
  * - `onRewrite`: only `Migrations.migrate` converts, because the stored form of a value decides where a search finds
  *   it.
  */
@@ -153,7 +153,7 @@ export class CollectionValues<A> {
    * Whether a value that is written to this collection may be a copy of a partly seen value. There is no way to tell a
    * changed copy from a new value. So any value counts as a copy if its Schema can contain the original.
    *
-   * The exception is an object of many cells and one of its own parts. Its Schema always contains these, so `Parts.ts`
+   * The exception is an object of many cells and one of its own parts. Its Schema always contains these, so `DDoc`
    * has its own rules for moves within the object.
    */
   private mayBeCopyOf({ collection, shape }: Sighting): boolean {
@@ -177,7 +177,7 @@ export class CollectionValues<A> {
       return hasSameContent(this.knownPart(tx, value, key, codec), value)
         ? undefined
         : () => wouldLoseFields(key, number)
-    // Here a migration converts only a whole object of many cells. So `Parts.ts` tests for losses, not this method.
+    // Here a migration converts only a whole object of many cells. So `DocMigration.ts` tests for losses.
     if (this.migrates === "onWhole") return undefined
     const migration = reading.migrations[0]!
     const later = () => this.decodeIgnoringSchema(migration.codec, value, key)
@@ -271,8 +271,9 @@ export class CollectionValues<A> {
    * Returns a copy of a collection's initial value. All readers get that value until one is stored, so a caller could
    * otherwise change it for the others. Throws `StoreError` (`InvalidInput`), which names `key`.
    */
-  copyInitial(initial: A, key: Key, codec: Codec<any> = this.codec!): A {
+  copyInitial(initial: A, key: Key): A {
     if (typeof initial !== "object" || initial === null) return initial
+    const codec = this.codec!
     return this.runCodec(undefined, this.encodeAs(0, initial, key, codec), key, codec)
   }
 
@@ -386,7 +387,7 @@ export class CollectionValues<A> {
    * Converts the value that `decode` returns. Throws `StoreError` (`Undecodable`) if the migration throws, its result
    * does not fit, or it changes a kept field.
    */
-  runMigration({ codec, initial, shape, up }: PreparedMigration, decode: () => unknown, key: Key): A {
+  runMigration({ codec, shape, up }: PreparedMigration, decode: () => unknown, key: Key): A {
     const own = this.codec!
     const kept = keptFields(shape, own.shape)
     const old = decode()
@@ -399,10 +400,7 @@ export class CollectionValues<A> {
       throw unmigratable(key, `the migration threw ${String(error)}`)
     }
     own.checkMigrated(migrated, key)
-    const isKept = (name: string) =>
-      isStoredAlike(untouched, codec, migrated, own, name) ||
-      (initial !== undefined && isStoredAlike({ ...initial, ...(untouched as object) }, codec, migrated, own, name))
-    const changed = kept.find((name) => !isKept(name))
+    const changed = kept.find((name) => !isStoredAlike(untouched, codec, migrated, own, name))
     if (changed !== undefined) throw changesKeptField(key, changed)
     this.onConversion?.({ key, result: migrated, again: () => up(untouched) })
     return migrated as A

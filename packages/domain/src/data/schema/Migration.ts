@@ -7,8 +7,6 @@ import type { Codec } from "./Codec.ts"
 export interface Migration<in out From, out To> {
   readonly from: Schema.Constraint
   readonly up: (value: From) => To
-  /** What `up` gets for the fields that are not stored. `DStruct.migration` sets it. */
-  readonly initial?: object | undefined
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
   /**
@@ -74,8 +72,6 @@ export const migration = <S extends Schema.Constraint, B>(
  * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
  * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the
  * transaction has not read replaces the value, as always.
- *
- * For a `DStruct`, use `DStruct.migrationBack`.
  */
 export const migrationBack = <S extends Schema.Constraint, B>(
   from: S,

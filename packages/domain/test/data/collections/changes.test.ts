@@ -14,7 +14,7 @@ import type { Change } from "../../../src/data/collections/base/Changes.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
+import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
@@ -123,13 +123,13 @@ describe("changes", () => {
           { _tag: "Added", key: 1, value: undefined },
           { _tag: "Deleted", key: 1, oldValue: undefined }
         ])
-        const struct = DStruct.make("struct", {
-          fields: { a: Schema.Number, b: Schema.String },
+        const doc = DDoc.make("doc", {
+          value: Schema.Struct({ a: Schema.Number, b: Schema.String }),
           initial: { a: 0, b: "" }
         })
-        expect(yield* during(struct.changes(), 2, struct.patch({ b: "y", a: 1 }))).toEqual([
-          { _tag: "Added", key: "a", value: 1 },
-          { _tag: "Added", key: "b", value: "y" }
+        expect(yield* during(doc.changes(), 2, doc.set({ b: "y", a: 1 }))).toEqual([
+          { _tag: "Added", key: ["a"], value: 1 },
+          { _tag: "Added", key: ["b"], value: "y" }
         ])
         const queue = DQueue.make("queue", { value: Schema.String, capacity: 10 })
         const told = yield* during(queue.changes(), 3, Effect.andThen(queue.offerAll(["x", "y"]), queue.take))

@@ -15,7 +15,6 @@ import * as DList from "../../../src/data/collections/DList.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DPriorityQueue from "../../../src/data/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
@@ -30,7 +29,6 @@ const map = DMap.make("map", { key: Schema.String, value: Schema.Number })
 const set = DSet.make("set", { value: Schema.String })
 const ref = DRef.make("ref", { value: Schema.Number, initial: 0 })
 const counter = DCounter.make("counter")
-const struct = DStruct.make("struct", { fields: { a: Schema.Number, b: Schema.Number }, initial: { a: 0, b: 0 } })
 const queue = DQueue.make("queue", { value: Schema.Number })
 const empty = DQueue.make("empty", { value: Schema.Number })
 const byPriority = DPriorityQueue.make("byPriority", { value: Schema.Number })
@@ -74,8 +72,7 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
   ["set add of what is there, by both", set.add("a"), set.add("a")],
   ["ref set and set", ref.set(1), ref.set(2)],
   ["counter add and add", counter.add(1), counter.add(2)],
-  ["struct fields", struct.modifyField("a", (n) => n + 1), struct.setField("b", 1)],
-  ["struct patch and patch", struct.patch({ a: 1 }), struct.patch({ a: 2 })],
+  ["document set and set", theme.at("size").set(1), theme.at("size").set(2)],
   ["queue offer and offer", queue.offer(8), queue.offer(9)],
   ["queue offerAll and take", queue.offerAll([8, 9]), queue.take],
   ["queue take and offer", queue.take, queue.offer(9)],
@@ -119,7 +116,6 @@ const meeting: ReadonlyArray<readonly [string, Op, Op]> = [
   ["ref update and set", ref.update((n) => n + 1), ref.set(2)],
   ["counter get and add", counter.get, counter.add(2)],
   ["counter addAndGet and add", counter.addAndGet(1), counter.add(2)],
-  ["struct get and a field", struct.get, struct.setField("b", 1)],
   ["queue take and take", queue.take, queue.take],
   ["queue poll of an empty one and offer", empty.poll, empty.offer(9)],
   ["queue size and offer", queue.size, queue.offer(9)],
@@ -158,7 +154,6 @@ const attempts = (mine: Op, theirs: Op, wrap: boolean): Promise<number> =>
       [
         ref.set(0),
         counter.set(0),
-        struct.patch({ a: 0 }),
         empty.offer(0),
         bounded.offer(0),
         other,

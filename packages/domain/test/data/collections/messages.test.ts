@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect, Option, Redacted, Schema } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DStruct, Store } from "../../../src/index.ts"
+import { DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DDoc, Store } from "../../../src/index.ts"
 
 const text = Schema.String
 const inStore = Effect.provide(Store.layer(MemoryBackend.layer({ limits: { keyBytes: 2048 } })))
@@ -20,7 +20,7 @@ it("plain fields in the place of a Schema are refused without the compiler, too"
     ["`value` of DRef.make", () => DRef.make("m", { value: plain, initial: {} })],
     ["`key` of DCounter.byKey", () => DCounter.byKey("m", { key: plain })],
     ["`result` of DJobs.make", () => DJobs.make("m", { value: text, result: plain })],
-    ["`a` of DStruct.make", () => DStruct.make("m", { fields: { a: plain }, initial: { a: {} } })]
+    ["`value` of DDoc.make", () => DDoc.make("m", { value: plain, initial: {} })]
   ] as const)
     expect(make).toThrow(`${option} must be a Schema. Wrap fields in Schema.Struct`)
 })

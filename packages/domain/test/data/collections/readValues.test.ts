@@ -3,7 +3,7 @@
  */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Option, Schema, SubscriptionRef } from "effect"
-import { DDoc, DMap, DStruct, Store, View } from "../../../src/index.ts"
+import { DDoc, DMap, Store, View } from "../../../src/index.ts"
 
 class Owner extends Schema.Class<Owner>("Owner")({ name: Schema.mutableKey(Schema.String) }) {}
 const Names = Schema.mutable(Schema.Array(Schema.String))
@@ -27,14 +27,6 @@ describe("a value that was read", () => {
         expect(yield* doc.get).toEqual({ ...initial, theme: { dark, fonts: [] } })
       }
       expect(Object.isFrozen(initial.theme) || Object.isFrozen(owner)).toBe(false)
-    }).pipe(Effect.provide(Store.layerMemory))
-  )
-
-  it.effect("of a DStruct is frozen", () =>
-    Effect.gen(function* () {
-      const read = yield* DStruct.make("team", { fields: { names: Names }, initial: { names: [] } }).get
-      expect(() => Object.assign(read, { names: ["a"] })).toThrow(TypeError)
-      expect(() => read.names.push("a")).toThrow(TypeError)
     }).pipe(Effect.provide(Store.layerMemory))
   )
 

@@ -12,7 +12,6 @@ import { StoreError } from "../../../src/backend/StoreError.ts"
 import * as DList from "../../../src/data/collections/DList.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import * as DTopic from "../../../src/data/collections/topic/DTopic.ts"
@@ -49,7 +48,7 @@ const Shouted = Schema.String.pipe(
 const secrets = DMap.make("secrets", { key: Schema.String, value: Secret })
 const queue = DQueue.make("queue", { value: Secret })
 const ref = DRef.make("ref", { value: Secret, initial: "none" })
-const struct = DStruct.make("struct", { fields: { a: Secret, n: Schema.Number }, initial: { a: "", n: 0 } })
+const struct = DDoc.make("struct", { value: Schema.Struct({ a: Secret, n: Schema.Number }), initial: { a: "", n: 0 } })
 
 for (const wrap of [false, true]) {
   const run = <A, E>(effect: Effect.Effect<A, E, Store | Cipher>): Promise<A> =>
@@ -86,7 +85,7 @@ for (const wrap of [false, true]) {
           expect(yield* queue.process((value) => Effect.succeed(value))).toBe("z")
           yield* ref.update((s) => `${s}!`)
           expect(yield* ref.get).toBe("none!")
-          yield* struct.patch({ a: "s", n: 2 })
+          yield* struct.set({ a: "s", n: 2 })
           expect(yield* struct.get).toEqual({ a: "s", n: 2 })
         })
       ))
@@ -126,9 +125,9 @@ for (const wrap of [false, true]) {
         Effect.gen(function* () {
           // Another handle has its own codecs, like another process.
           const fields = { a: Secret, b: Schema.String, c: Shouted }
-          const recordOf = () => DStruct.make("fields", { fields, initial: { a: "", b: "", c: "" } })
+          const recordOf = () => DDoc.make("fields", { value: Schema.Struct(fields), initial: { a: "", b: "", c: "" } })
           const record = { a: "w", b: "x", c: "w" }
-          yield* recordOf().patch(record)
+          yield* recordOf().set(record)
           expect(yield* recordOf().get).toEqual(record)
           const listOf = () => DList.make("list", { value: Secret })
           yield* listOf().append("old")

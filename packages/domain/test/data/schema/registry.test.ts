@@ -12,7 +12,7 @@ import { StoreError } from "../../../src/backend/StoreError.ts"
 import * as Description from "../../../src/data/collections/base/Description.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
+import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import { priorityPrefix } from "../../../src/core/commits/Footprint.ts"
@@ -170,16 +170,17 @@ describe("schemas of a collection", () => {
     for (const [operation, why] of wrong) expect((await program(reasonOf(operation))).message).toContain(why)
   })
 
-  it("of a record may gain fields, never lose one", async () => {
+  it("of a document may gain optional fields, and never lose one", async () => {
     const { program } = world()
-    const one = DStruct.make("s", { fields: { a: Schema.Number }, initial: { a: 0 } })
-    const two = DStruct.make("s", { fields: { a: Schema.Number, b: Schema.String }, initial: { a: 0, b: "-" } })
-    await program(one.setField("a", 5))
-    expect(await program(two.get)).toEqual({ a: 5, b: "-" })
-    await program(two.patch({ a: 6, b: "x" }))
+    const [a, b] = [Schema.Number, Schema.optionalKey(Schema.String)]
+    const one = DDoc.make("s", { value: Schema.Struct({ a }), initial: { a: 0 } })
+    const two = DDoc.make("s", { value: Schema.Struct({ a, b }), initial: { a: 0 } })
+    await program(one.at("a").set(5))
+    expect(await program(two.get)).toEqual({ a: 5 })
+    await program(two.set({ a: 6, b: "x" }))
     // The older version reads the fields it knows, whoever set them.
     expect(await program(one.get)).toEqual({ a: 6 })
-    const none = DStruct.make("s", { fields: { b: Schema.String }, initial: { b: "" } })
+    const none = DDoc.make("s", { value: Schema.Struct({ b }), initial: {} })
     expect((await program(reasonOf(none.get))).message).toContain("value.a: the field is gone")
   })
 

@@ -9,7 +9,6 @@ import type { StoreError } from "../../../src/backend/StoreError.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
@@ -53,23 +52,16 @@ const accessMethods: Readonly<Record<string, (bytes: Uint8Array) => Access>> = {
     const ref = DRef.make("law-copy-ref", { value: Schema.Uint8Array, initial: new Uint8Array() })
     return { write: ref.set(bytes), read: ref.get }
   },
-  "a field of a struct": (bytes) => {
-    const struct = DStruct.make("law-copy-struct", {
-      fields: { data: Schema.Uint8Array },
+  "a leaf of a document": (bytes) => {
+    const doc = DDoc.make("law-copy-doc", {
+      value: Schema.Struct({ data: Schema.Uint8Array }),
       initial: { data: new Uint8Array() }
     })
-    return { write: struct.setField("data", bytes), read: Effect.map(struct.get, (found) => found?.data) }
+    return { write: doc.at("data").set(bytes), read: Effect.map(doc.get, ({ data }) => data) }
   },
   "the initial value of a ref": (bytes) => ({
     write: Effect.void,
     read: DRef.make("law-copy-initial", { value: Schema.Uint8Array, initial: Uint8Array.from(bytes) }).get
-  }),
-  "the initial value of a struct": (bytes) => ({
-    write: Effect.void,
-    read: DStruct.make("law-copy-initial-struct", {
-      fields: { data: Schema.Uint8Array },
-      initial: { data: Uint8Array.from(bytes) }
-    }).getField("data")
   }),
   "the initial value of a document": (bytes) => ({
     write: Effect.void,
@@ -109,11 +101,11 @@ export const copyLaws: ReadonlyArray<Law> = [
     name: "a field can be called __proto__",
     run: Effect.gen(function* () {
       const fields = { ["__proto__"]: Schema.Int, other: Schema.Int }
-      const struct = DStruct.make("law-copy-names", { fields, initial: { ["__proto__"]: 1, other: 2 } })
-      yield* struct.patch({ ["__proto__"]: 3 })
+      const doc = DDoc.make("law-copy-names", { value: Schema.Struct(fields), initial: { ["__proto__"]: 1, other: 2 } })
+      yield* doc.at("__proto__").set(3)
       const mapOf = () => DMap.make("law-copy-names-map", { key: Schema.Int, value: Schema.Struct(fields) })
       yield* mapOf().set(1, { ["__proto__"]: 3, other: 2 })
-      for (const found of [yield* struct.get, Option.getOrThrow(yield* mapOf().get(1))]) {
+      for (const found of [yield* doc.get, Option.getOrThrow(yield* mapOf().get(1))]) {
         const entries = JSON.stringify(Object.entries(found).sort())
         ensure(entries === '[["__proto__",3],["other",2]]', entries)
       }

@@ -10,7 +10,6 @@ import * as DList from "../../../src/data/collections/DList.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import * as DTopic from "../../../src/data/collections/topic/DTopic.ts"
@@ -86,15 +85,10 @@ const holdersOf = (
   ]
 }
 
-/** A record and a document whose parts have this Schema. */
+/** A document whose parts have this Schema. */
 const objectsOf = (name: string, part: AnyCodec, initial: unknown): ReadonlyArray<Holder> => {
   const value = Schema.Struct({ a: part, all: Schema.Record(Schema.String, part) })
   return [
-    holderOf(
-      DStruct.make(`${name}-struct`, { fields: { a: part }, initial: { a: initial } }),
-      (struct, a) => struct.patch({ a }),
-      (struct) => struct.get
-    ),
     holderOf(
       DDoc.make(`${name}-doc`, { value, initial: { a: initial, all: {} } }),
       (doc, a) => doc.set({ a, all: { a } }),
@@ -280,27 +274,16 @@ export const exactExportLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "export: records and documents keep their old parts until their migration has run",
+    name: "export: a document keeps its old parts until its migration has run",
     run: Effect.gen(function* () {
       const initial = { price: 0, phone: "" }
       yield* DDoc.make("parts-doc", { value: Old, initial }).set({ price: 1, phone: "123" })
-      yield* DStruct.make("parts-struct", { fields: Old.fields, initial }).patch({ price: 1, phone: "123" })
-      const fields = { price: Schema.Number, phones: Schema.Array(Schema.String) }
       const options = { migrations, initial: { price: 0, phones: [] } }
       const holders = [
         holderOf(
           DDoc.make("parts-doc", { ...options, value: New }),
           (doc, each) => doc.at("phones").set(each),
           (doc) => doc.get
-        ),
-        holderOf(
-          DStruct.make("parts-struct", {
-            ...options,
-            fields,
-            migrations: [DStruct.migration({ fields: Old.fields, initial }, up)]
-          }),
-          (struct, each) => struct.setField("phones", each),
-          (struct) => struct.get
         )
       ]
       yield* checkCopies(holders, "before the migration")

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DStruct, Migrations, Tx, View } from "../../../src/index.ts"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, Migrations, Tx, View } from "../../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
@@ -116,31 +116,6 @@ const backLaws: ReadonlyArray<Law> = [
       yield* next.at("plan").set("free")
       yield* old!.at("name").set("Eve")
       yield* gives(next.get, up(eve))
-    })
-  },
-  {
-    name: "a write of one field of a record does not reset the fields that a migration back drops",
-    run: Effect.gen(function* () {
-      const before = { fields: { name, euros: Schema.Number }, initial: { name: "", euros: 0 } }
-      const after = {
-        fields: { name, cents: Schema.Int, plan },
-        initial: { name: "", cents: 0, plan: "free" as const }
-      }
-      const toCents = (old: typeof before.initial) => ({ name: old.name, cents: old.euros * 100 })
-      const back = DStruct.migrationBack(after, (later) => ({ name: later.name, euros: later.cents / 100 }), {
-        up: toCents
-      })
-      const old = DStruct.make("law-loss-record", { ...before, migrations: [back] })
-      const next = DStruct.make(old.name, { ...after, migrations: [DStruct.migration(before, toCents)] })
-      yield* next.setField("cents", 250)
-      yield* old.setField("name", "Ada")
-      yield* next.setField("plan", "paid")
-      yield* fails(old.setField("name", "Eve"), "Undecodable", wouldLose)
-      yield* fails(Tx.transact(Effect.all([old.get, old.reset, old.patch(eve)])), "Undecodable", wouldLose)
-      // A process without the migration back leaves a record with fields of both versions.
-      yield* DStruct.make(old.name, before).setField("name", "Ada")
-      yield* fails(old.setField("euros", 1), "Undecodable", wouldLose)
-      yield* gives(Effect.all([next.getField("cents"), next.getField("plan")]), [250, "paid"])
     })
   }
 ]

@@ -12,7 +12,7 @@ import { TestClock } from "effect/testing"
 import * as Archive from "../../../src/admin/archive/Archive.ts"
 import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import { Catalog, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DStruct, DTopic } from "../../../src/index.ts"
+import { Catalog, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DTopic } from "../../../src/index.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
@@ -428,9 +428,9 @@ const migrateLaws: ReadonlyArray<Law> = [
   }
 ]
 
-const OldName = { fields: { name: Schema.String, age: Schema.Int }, initial: { name: "No Body", age: 1 } }
+const OldName = { value: Schema.Struct({ name: Schema.String, age: Schema.Int }), initial: { name: "No Body", age: 1 } }
 const NewName = {
-  fields: { first: Schema.String, last: Schema.String, age: Schema.Int },
+  value: Schema.Struct({ first: Schema.String, last: Schema.String, age: Schema.Int }),
   initial: { first: "", last: "", age: 0 }
 }
 const splitName = ({ age, name }: typeof OldName.initial) => {
@@ -440,44 +440,26 @@ const splitName = ({ age, name }: typeof OldName.initial) => {
 
 const partLaws: ReadonlyArray<Law> = [
   {
-    name: "a record is migrated as a whole, and an old program does not take a moved field for an unset one",
+    name: "an old program does not take a moved field of a document for an unset one",
     run: Effect.gen(function* () {
       for (const how of ["write", "migrate"]) {
-        const name = `law-struct-${how}`
-        const old = DStruct.make(name, OldName)
-        const next = DStruct.make(name, { ...NewName, migrations: [DStruct.migration(OldName, splitName)] })
-        yield* old.setField("name", "Ada King")
+        const name = `law-moved-${how}`
+        const old = DDoc.make(name, OldName)
+        const next = DDoc.make(name, { ...NewName, migrations: [DDoc.migration(OldName.value, splitName)] })
+        yield* old.at("name").set("Ada King")
         yield* gives(next.get, { first: "Ada", last: "King", age: 1 })
-        yield* gives(old.getField("name"), "Ada King")
-        yield* how === "write" ? next.modifyField("age", (age) => age) : Migrations.migrate(next)
-        const last = DStruct.make(name, NewName)
-        yield* gives(last.get, { first: "Ada", last: "King", age: 1 })
-        yield* fails(old.getField("name"), "Undecodable")
-        if (how === "migrate") {
-          yield* fails(old.setField("age", 5), "SchemaMismatch")
-          continue
-        }
-        yield* old.setField("age", 5)
-        for (const each of [next, last]) yield* fails(each.getField("age"), "Undecodable", /old process/)
-        yield* next.setField("age", 6)
-        yield* gives(last.get, { first: "Ada", last: "King", age: 6 })
-        // The field that it sets is gone.
-        yield* old.setField("name", "Bob Ross")
-        yield* next.setField("first", "Bob")
-        yield* fails(next.getField("last"), "Undecodable", /first, last may be out of date/)
-        yield* gives(next.getField("age"), 6)
-        yield* next.patch({ first: "Bob", last: "Ross" })
-        yield* gives(Effect.all([rewritten(next), next.get]), [0, { first: "Bob", last: "Ross", age: 6 }])
+        yield* gives(old.at("name").get, "Ada King")
+        yield* how === "write" ? next.at("age").update((age) => age) : Migrations.migrate(next)
+        yield* gives(DDoc.make(name, NewName).get, { first: "Ada", last: "King", age: 1 })
+        yield* fails(old.at("name").get, "Undecodable")
       }
     })
   },
   {
     name: "a document is migrated as a whole, and an old program can then only replace it",
     run: Effect.gen(function* () {
-      const [Old, New] = [Schema.Struct(OldName.fields), Schema.Struct(NewName.fields)] as const
-      const options = { value: New, initial: NewName.initial }
-      const old = DDoc.make("law-doc-migrate", { value: Old, initial: OldName.initial })
-      const next = DDoc.make(old.name, { ...options, migrations: [DDoc.migration(Old, splitName)] })
+      const old = DDoc.make("law-doc-migrate", OldName)
+      const next = DDoc.make(old.name, { ...NewName, migrations: [DDoc.migration(OldName.value, splitName)] })
       yield* old.at("name").set("Ada King")
       yield* gives(next.at("last").get, "King")
       yield* next.at("age").set(36)
@@ -485,7 +467,7 @@ const partLaws: ReadonlyArray<Law> = [
       yield* fails(old.at("age").set(2), "Undecodable")
       yield* old.set({ name: "Bob Ross", age: 3 })
       yield* Migrations.migrate(next)
-      yield* gives(DDoc.make(old.name, options).get, { first: "Bob", last: "Ross", age: 3 })
+      yield* gives(DDoc.make(old.name, NewName).get, { first: "Bob", last: "Ross", age: 3 })
     })
   }
 ]

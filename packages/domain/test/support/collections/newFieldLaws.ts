@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DStruct, Migrations, Tx } from "../../../src/index.ts"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, Migrations, Tx } from "../../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
@@ -87,18 +87,24 @@ export const newFieldLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "refs, records and lists do not lose a new field",
+    name: "refs, leaves of documents and lists do not lose a new field",
     run: Effect.gen(function* () {
       const ref = DRef.make("law-field-ref", { ...older, initial: seen })
       yield* DRef.make(ref.name, { ...newer, initial: seen }).set(ada)
       yield* fails(ref.update(rename), "Undecodable", wouldLose)
       yield* fails(ref.compareAndSet((yield* ref.getVersioned).version, rename()), "Undecodable", wouldLose)
       yield* fails(ref.getAndSet(rename()), "Undecodable", wouldLose)
-      const initial = { user: seen }
-      const record = DStruct.make("law-field-record", { fields: { user: older.value }, initial })
-      yield* DStruct.make(record.name, { fields: { user: newer.value }, initial }).setField("user", ada)
-      yield* fails(record.modifyField("user", rename), "Undecodable", wouldLose)
-      yield* record.setField("user", rename())
+      // An array is one leaf of a document.
+      const initial = { users: [seen] }
+      const docOf = (user: Schema.Codec<typeof seen>) =>
+        DDoc.make("law-field-leaf", { value: Schema.Struct({ users: Schema.Array(user) }), initial }).at("users")
+      yield* docOf(newer.value).set([ada])
+      yield* fails(
+        docOf(older.value).update((users) => users.map(rename)),
+        "Undecodable",
+        wouldLose
+      )
+      yield* docOf(older.value).set([rename()])
       const [list, newList] = [DList.make("law-field-list", older), DList.make("law-field-list", newer)]
       yield* newList.appendAll([ada, ada, ada])
       yield* fails(Tx.transact(Effect.andThen(list.get(0), list.set(0, rename()))), "Undecodable", wouldLose)

@@ -13,7 +13,6 @@ import * as Archive from "../../../src/admin/archive/Archive.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
 import { exactText } from "../schemas/exactText.ts"
@@ -197,7 +196,7 @@ export const orderLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "documents and records have their fields in the declared order, whatever order they were written in",
+    name: "documents have their fields in the declared order, whatever order they were written in",
     run: Effect.gen(function* () {
       const scrambled = { tax: 19, note: "n", net: 100, customer: "c" }
       const value = Schema.Struct({
@@ -205,19 +204,12 @@ export const orderLaws: ReadonlyArray<Law> = [
         all: Schema.Record(Schema.String, Invoice),
         a: Schema.optional(Invoice)
       })
-      const open = () => ({
-        doc: DDoc.make("declared-doc", { value, initial: { all: {}, z: scrambled } }),
-        record: DStruct.make("declared-record", { fields, initial: scrambled })
-      })
+      const open = () => DDoc.make("declared-doc", { value, initial: { all: {}, z: scrambled } })
       const writer = open()
-      for (const initial of [yield* writer.doc.at("z").get, yield* writer.record.get])
-        assert.equal(JSON.stringify(initial), JSON.stringify(invoice))
-      yield* writer.doc.set({ a: scrambled, all: { one: scrambled }, z: scrambled })
-      yield* writer.record.patch(scrambled)
-      for (const { doc, record } of [writer, open()]) {
+      assert.equal(JSON.stringify(yield* writer.at("z").get), JSON.stringify(invoice))
+      yield* writer.set({ a: scrambled, all: { one: scrambled }, z: scrambled })
+      for (const doc of [writer, open()])
         assert.equal(JSON.stringify(yield* doc.get), JSON.stringify({ z: invoice, all: { one: invoice }, a: invoice }))
-        assert.equal(JSON.stringify(yield* record.get), JSON.stringify(invoice))
-      }
     })
   },
   {

@@ -6,20 +6,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import {
-  DDoc,
-  DJobs,
-  DList,
-  DMap,
-  DQueue,
-  DRef,
-  DSet,
-  DStruct,
-  DTopic,
-  Migrations,
-  type Store,
-  Tx
-} from "../../../src/index.ts"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic, Migrations, type Store, Tx } from "../../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
@@ -58,7 +45,6 @@ const everyKind = (name: string, more: Fields, up?: (task: typeof Task.Type) => 
     collection,
     write: write(collection)
   })
-  const ofStruct = up === undefined ? [] : [DStruct.migration({ fields: Task.fields, initial }, up)]
   return [
     handle(DMap.make(`${name}-map`, { key, value, migrations }), (map) => (task) => map.set(task.title, task)),
     handle(
@@ -75,7 +61,6 @@ const everyKind = (name: string, more: Fields, up?: (task: typeof Task.Type) => 
     handle(DTopic.make(`${name}-topic`, { value, migrations }), (topic) => topic.publish),
     handle(DRef.make(`${name}-ref`, { value, migrations, initial }), (ref) => ref.set),
     handle(DDoc.make(`${name}-doc`, { value, migrations, initial }), (doc) => doc.set),
-    handle(DStruct.make(`${name}-struct`, { fields, migrations: ofStruct, initial }), (struct) => struct.patch),
     handle(DJobs.make(`${name}-jobs`, { value, migrations }), (jobs) => jobs.add),
     handle(
       DJobs.make(`${name}-results`, { value: key, result: value, resultMigrations: migrations }),

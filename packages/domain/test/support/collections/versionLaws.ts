@@ -7,7 +7,6 @@ import type { StoreError, Undecodable } from "../../../src/backend/StoreError.ts
 import type * as Changes from "../../../src/data/collections/base/Changes.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DTopic from "../../../src/data/collections/topic/DTopic.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
@@ -121,23 +120,14 @@ export const versionLaws: ReadonlyArray<Law> = [
       const initial = { a: 0 }
       // Like the whole object, so that it could be taken for one.
       const newFields = { ...fields, b: Schema.optional(Schema.Struct(fields)) }
-      const newStruct = DStruct.make("law-fields", { fields: newFields, initial: { a: 0, b: undefined } })
       const newDoc = DDoc.make("law-parts", { value: Schema.Struct(newFields), initial })
-      const writeStruct = Effect.andThen(newStruct.setField("b", initial), newStruct.setField("a", 1))
       const writeDoc = Effect.andThen(newDoc.at("b").set(initial), newDoc.at("a").set(1))
       const { version } = yield* Tx.versioned(newDoc.set(initial))
-      yield* Effect.andThen(writeStruct, writeDoc)
-      const oldStruct = DStruct.make("law-fields", { fields, initial })
+      yield* writeDoc
       const oldDoc = DDoc.make("law-parts", { value: Schema.Struct(fields), initial })
-      const streams: ReadonlyArray<Stream.Stream<Changes.Change<unknown, unknown>, StoreError, Store>> = [
-        oldStruct.changes({ from: version }),
-        oldDoc.changes({ from: version })
-      ]
-      for (const changes of streams) {
-        const found = yield* Stream.runCollect(Stream.take(changes, 2))
-        const names = found.map((change) => `${change._tag} ${change._tag === "Gap" ? "" : String(change.key)}`).join()
-        ensure(/^Unreadable b(,a)?,(Added|Updated) a$/.test(names), names)
-      }
+      const found = yield* Stream.runCollect(Stream.take(oldDoc.changes({ from: version }), 2))
+      const names = found.map((change) => `${change._tag} ${change._tag === "Gap" ? "" : String(change.key)}`).join()
+      ensure(/^Unreadable b(,a)?,(Added|Updated) a$/.test(names), names)
     })
   },
   {

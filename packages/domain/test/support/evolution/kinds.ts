@@ -10,7 +10,6 @@ import * as DList from "../../../src/data/collections/DList.ts"
 import * as DDoc from "../../../src/data/collections/doc/DDoc.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../src/data/collections/DStruct.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DPriorityQueue from "../../../src/data/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
@@ -20,7 +19,6 @@ import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { exactText } from "../schemas/exactText.ts"
-import type { Built } from "../schemas/Plan.ts"
 import {
   type Back,
   convert,
@@ -148,41 +146,6 @@ const unreadableJob = storeError(new Undecodable({ message: "The job has no valu
 /** Jobs that two processes add in one millisecond have no order. */
 const byId = (a: DJobs.Job<unknown>, b: DJobs.Job<unknown>) => Number(a.id) - Number(b.id)
 
-const recordOf = (version: Version) => ({
-  fields: (version.schema as Schema.Struct<Record<string, Built["schema"]>>).fields,
-  initial: initialOf(version) as Fields
-})
-
-type Fields = Readonly<Record<string, unknown>>
-
-const structHandle = (name: string, { back, migrations, version }: Release): Handle => {
-  const struct = DStruct.make(name, {
-    ...recordOf(version),
-    migrations: [
-      ...migrations.map((from) => DStruct.migration(recordOf(from), (old) => convert(old, from, version) as Fields)),
-      ...(back === undefined
-        ? []
-        : [
-            DStruct.migrationBack(
-              recordOf(back.from),
-              (later) => convertBack(later, back.from, version) as Fields,
-              backOptions(back, version)
-            )
-          ])
-    ]
-  })
-  return {
-    collection: struct,
-    // After a migration, that is how an old process can replace the record.
-    write: (_, value) => Tx.transact(Effect.andThen(struct.reset, struct.patch(value as Fields))),
-    values: Effect.map(struct.get, (value) => [value]),
-    get: () => struct.get,
-    update: (_, f) => Tx.transact(Effect.flatMap(struct.get, (value) => struct.patch(f(value) as Fields))),
-    setGroup: (group) => struct.setField("group", group),
-    clear: struct.reset
-  }
-}
-
 const kind = (name: string, layout: Kind["layout"], make: Kind["make"]): Kind => ({ name, layout, root: "any", make })
 
 export const otherKinds: ReadonlyArray<Kind> = [
@@ -224,7 +187,6 @@ export const otherKinds: ReadonlyArray<Kind> = [
     make: (name, release) =>
       singleHandle(DRef.make(name, { ...optionsOf(release), initial: initialOf(release.version) }))
   },
-  { name: "DStruct", layout: "single", root: "record", make: structHandle },
   {
     name: "DDoc",
     layout: "single",

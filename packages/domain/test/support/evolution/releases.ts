@@ -6,17 +6,7 @@ import * as Shape from "../../../src/core/values/Shape.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { drawAllowedChange, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
 import { exactText } from "../schemas/exactText.ts"
-import {
-  build,
-  type Built,
-  drawPlan,
-  drawStruct,
-  fieldNames,
-  formatPlan,
-  leaf,
-  type Plan,
-  type StructPlan
-} from "../schemas/Plan.ts"
+import { build, type Built, drawPlan, drawStruct, fieldNames, formatPlan, leaf, type Plan } from "../schemas/Plan.ts"
 
 /**
  * How a Schema follows from the one before it.
@@ -88,10 +78,10 @@ export interface Release {
 }
 
 /**
- * What a kind of collection requires of the root of its Schema. `document`: a struct. `record`: one with only required
- * fields, which only a migration changes. `key`: literals in a tuple, which have no migrations.
+ * What a kind of collection requires of the root of its Schema. `document`: a struct. `key`: literals in a tuple, which
+ * have no migrations.
  */
-export type Root = "any" | "document" | "record" | "key"
+export type Root = "any" | "document" | "key"
 
 /** Returns the versions after `older`, up to and including `newer`. */
 export const versionsAfter = (older: Version | undefined, newer: Version | undefined): ReadonlyArray<Version> =>
@@ -152,11 +142,7 @@ const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Versio
   const { drawValue: draw, schema } = build(whole)
   const drawValue = root === "document" ? (random: Prng) => withoutEmptyObjects(plan, draw(random)).value : draw
   const era = (previous?.era ?? 0) + Number(edge === "migrated")
-  // The store knows the fields of a record as optional ones.
-  const optional = (struct: StructPlan) =>
-    struct.fields.map((field) => ({ ...field, presence: "optionalKey" }) as const)
-  const stored = root === "record" ? build({ t: "struct", fields: optional(whole as StructPlan) }).schema : schema
-  return { schema, drawValue, number, era, depth, edge, previous, plan, shape: Shape.of(stored), hasRanks, fields }
+  return { schema, drawValue, number, era, depth, edge, previous, plan, shape: Shape.of(schema), hasRanks, fields }
 }
 
 /** A document stores the only member of an optional union as a branch, so a second member would need a migration. */
@@ -177,9 +163,8 @@ export const firstVersion = (random: Prng, root: Root): Version => {
   if (root === "document" && hasLoneBranch(drawn)) return firstVersion(random, root)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
   if (random.chance(0.4)) fields.push({ name: "f", presence: "required", plan: literals })
-  const own = root === "record" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
   return versionOf(
-    { t: "struct", fields: [...own, ...rankFields], isClass: root === "any" && drawn.isClass },
+    { t: "struct", fields: [...fields, ...rankFields], isClass: root === "any" && drawn.isClass },
     root,
     true
   )
@@ -188,15 +173,12 @@ export const firstVersion = (random: Prng, root: Root): Version => {
 /** The same Schema, as the first version of a new collection. It keeps its number, which is in the names of new fields. */
 export const restarted = (version: Version): Version => ({ ...version, era: 0, edge: undefined, previous: undefined })
 
-const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root, isMigrated: boolean): boolean => {
+const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root): boolean => {
   if (!hasRanks) return true
   if (root === "document" && hasLoneBranch(plan)) return false
   if (plan.t !== "struct" || before.t !== "struct" || (root !== "any" && plan.isClass === true)) return false
-  const kept = root === "record" ? (isMigrated ? plan : before).fields : rankFields
-  return (
-    (root !== "record" || plan.fields.length === kept.length) &&
-    kept.every(({ name }) => plan.fields.some((field) => field.name === name && field.presence === "required")) &&
-    rankFields.every(({ name }) => plan.fields.some((field) => field.name === name && field.plan === int))
+  return rankFields.every(({ name }) =>
+    plan.fields.some((field) => field.name === name && field.presence === "required" && field.plan === int)
   )
 }
 
@@ -214,7 +196,7 @@ export const nextVersion = (random: Prng, last: Version, root: Root): Version | 
   const prefersLiteral = root === "key" || (how === "allowed" && random.chance(0.4))
   for (let attempt = 0; attempt < 6; attempt++) {
     const change = (prefersLiteral ? drawNewLiteral(random, last.plan) : undefined) ?? draw(random, last.plan)
-    if (change === undefined || !keepsRoot(change.plan, last, root, how === "migrated")) continue
+    if (change === undefined || !keepsRoot(change.plan, last, root)) continue
     // In a document, that needs a migration if the field is an object that may be empty.
     if (how === "allowed" && root === "document" && change.kind === "field becomes optionalKey") continue
     const edge = how === "allowed" ? (edgeOfKind[change.kind] ?? "widened") : how

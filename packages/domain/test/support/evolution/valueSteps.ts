@@ -65,7 +65,7 @@ const write = Effect.fnUntraced(function* (world: World, process: Process) {
 })
 
 /** Whether a value has a cell for each part. An update then keeps the parts that its release does not know. */
-const hasParts = ({ root }: Kind) => root === "document" || root === "record"
+const hasParts = ({ root }: Kind) => root === "document"
 
 /**
  * Returns an entry after an update has succeeded, or `undefined` if that has lost a part of it. `readings` explain what

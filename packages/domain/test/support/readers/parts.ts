@@ -2,19 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import {
-  DBytes,
-  DCounter,
-  DDoc,
-  DJobs,
-  DList,
-  DPriorityQueue,
-  DQueue,
-  DRef,
-  DStruct,
-  DTopic,
-  Tx
-} from "../../../src/index.ts"
+import { DBytes, DCounter, DDoc, DJobs, DList, DPriorityQueue, DQueue, DRef, DTopic, Tx } from "../../../src/index.ts"
 import * as Keyed from "./keyedParts.ts"
 import { drawLifetime, maxCopies, numbers, type Part, type Run, step, type Write } from "./Part.ts"
 
@@ -52,23 +40,6 @@ export const counterPart: Part<{ n: number }> = {
       step(`add(${n})`, counter.add(n), (m) => (m.n += n)),
       step(`addAndGet(${n})`, counter.addAndGet(n), (m) => (m.n += n)),
       step(`set(${n})`, counter.set(n), (m) => (m.n = n))
-    ]
-  }
-}
-
-const struct = DStruct.make("struct", { fields: { a: value, b: value }, initial: { a: 0, b: 0 } })
-
-const structPart: Part<{ a: number; b: number }> = {
-  name: struct.name,
-  empty: { a: 0, b: 0 },
-  fill: () => step("setField(a, 1)", struct.setField("a", 1), (m) => (m.a = 1)),
-  reads: () => [step("get", struct.get, (m) => m), step("getField(b)", struct.getField("b"), (m) => m.b)],
-  writes: (random) => {
-    const [field, n] = [random.pick(["a", "b"] as const), random.below(100)]
-    return [
-      step(`setField(${field}, ${n})`, struct.setField(field, n), (m) => (m[field] = n)),
-      step(`patch(${n})`, struct.patch({ a: n, b: n }), (m) => (m.a = m.b = n)),
-      step("reset", struct.reset, (m) => (m.a = m.b = 0))
     ]
   }
 }
@@ -261,7 +232,6 @@ export const parts: ReadonlyArray<Part> = [
   Keyed.countersPart,
   refPart,
   counterPart,
-  structPart,
   docPart,
   bytesPart,
   listPart,

@@ -51,18 +51,7 @@ export const get = Command.make(
     reveal
   },
   Effect.fnUntraced(function* ({ json, key, name }) {
-    const entry = yield* open(
-      name,
-      "DMap",
-      "DSet",
-      "DList",
-      "DCounter",
-      "DCounterByKey",
-      "DRef",
-      "DStruct",
-      "DDoc",
-      "DBytes"
-    )
+    const entry = yield* open(name, "DMap", "DSet", "DList", "DCounter", "DCounterByKey", "DRef", "DDoc", "DBytes")
     if (entry.kind === "DMap" || entry.kind === "DSet" || entry.kind === "DList" || entry.kind === "DCounterByKey") {
       if (Option.isNone(key))
         return yield* refuse(`${name} is a ${entry.kind}. Name a key, or print all with \`weft range ${name}\`.`)

@@ -26,7 +26,6 @@ export interface Description {
     | "DQueue"
     | "DRef"
     | "DSet"
-    | "DStruct"
     | "DTopic"
   /** Where the collection is stored, and how its values are encoded. */
   readonly base: Collection<any>
@@ -37,8 +36,6 @@ export interface Description {
   readonly placement?: Placement<any> | undefined
   /** Schema of the values. */
   readonly value?: Schema.Constraint | undefined
-  /** `DStruct`: Schemas of the fields. */
-  readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
   /** `DMap.indexed`: its indexes, each with the Schema of its keys. */
   readonly indexes?:
     | Readonly<

@@ -33,7 +33,8 @@ import * as Changes from "../base/Changes.ts"
 import { Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
-import { Parts } from "../base/Parts.ts"
+import { noSuchDocChild } from "./branches.ts"
+import { DocMigration } from "./DocMigration.ts"
 import { DocNode } from "./DocNode.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
@@ -114,20 +115,20 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
 /** Makes an object called `name`. Nothing is read or written until its first operation. */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: Hint<"For fields, use DStruct.make. For timeToLive, use DRef.make"> & MakeOptions<S, Id>
+  options: Hint<"For timeToLive, use DRef.make"> & MakeOptions<S, Id>
 ): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DDoc.make", options, ["migrations"])
   const { initial, store, value } = options
   const node = new DocNode(value.ast)
   const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
   const hooks: Hooks = {
-    prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items),
-    examiner: (tx) => parts.examiner(tx)
+    prepareRewrite: (tx, items) => migration.prepareRewrite(tx, items),
+    examiner: (tx) => migration.examiner(tx)
   }
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
-  const { handle, parts } = Impl.whole<S["Type"]>(base, node, initial)
+  const { handle, migration } = Impl.whole<S["Type"]>(base, node, initial)
   return withDescription(handle, { kind: "DDoc", base, store, value })
 }
 
@@ -148,7 +149,7 @@ interface Root {
   readonly node: DocNode
   readonly initial: unknown
   /** Migrates the object. Its `marker` cell exists once the object is stored. Until then, reads return `initial`. */
-  readonly parts: Parts
+  readonly migration: DocMigration
 }
 
 class Impl<A> implements DDoc<A, any> {
@@ -166,11 +167,15 @@ class Impl<A> implements DDoc<A, any> {
     this.#root = root
   }
 
-  /** Makes the handle of the whole object, and the `Parts` that migrate it. */
-  static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): { handle: Impl<A>; parts: Parts } {
+  /** Makes the handle of the whole object, and what migrates it. */
+  static whole<A>(
+    base: Collection<any>,
+    node: DocNode,
+    initial: unknown
+  ): { handle: Impl<A>; migration: DocMigration } {
     const handleOf = (top: DocNode): Impl<A> =>
-      new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: undefined })
-    const parts: Parts = new Parts(base, {
+      new Impl(base, { node, initial, migration }, { prefix: base.items, node: top, path: [], optional: undefined })
+    const migration: DocMigration = new DocMigration(base, {
       joinerOf: (from) => {
         const old = handleOf(new DocNode(from.ast))
         return (cells) => old.#join(cells, (codec, value, key) => base.values.decodeIgnoringSchema(codec, value, key))
@@ -178,16 +183,13 @@ class Impl<A> implements DDoc<A, any> {
       codecAt: (key) => handleOf(node).#leafAt(key)?.cell.codec,
       split: (tx, value) => handleOf(node).#encode(tx, value)
     })
-    return { handle: handleOf(node), parts }
+    return { handle: handleOf(node), migration }
   }
 
   readonly at = (key: string): DDoc<any, any> => {
     const { prefix, node, optional, path } = this.#location
     const child = node.child(key)
-    if (child === undefined) {
-      const known = [...node.fields.keys()].join(", ")
-      throw new RangeError(`${this.#label} has no part ${JSON.stringify(key)}. It has: ${known}`)
-    }
+    if (child === undefined) throw noSuchDocChild(this.#label, node.schema.ast, key)
     const location: PartLocation = {
       prefix: this.#keyOf(prefix, key),
       node: child,
@@ -224,11 +226,11 @@ class Impl<A> implements DDoc<A, any> {
 
   #read(tx: TxView): any {
     const { prefix, node, optional, path } = this.#location
-    const { initial, parts } = this.#root
-    tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
-    if (tx.get(parts.marker) === undefined)
+    const { initial, migration } = this.#root
+    tx.prefetch([migration.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
+    if (tx.get(migration.marker) === undefined)
       return partOf(this.#base.values.copyInitial(initial, this.#base.items), path)
-    const migrated = parts.migrated(tx)
+    const migrated = migration.migrated(tx)
     if (migrated !== undefined) return partOf(migrated, path)
     const items = this.#readItems(tx)
     if (items.length === 0 && node.isOptional) return undefined
@@ -351,16 +353,16 @@ class Impl<A> implements DDoc<A, any> {
    */
   #prepare(tx: TxView, isEmptied: boolean): void {
     const { optional, prefix } = this.#location
-    const { initial, node, parts } = this.#root
-    const isStored = tx.get(parts.marker) !== undefined
-    if (isStored) parts.convert(tx)
+    const { initial, node, migration } = this.#root
+    const isStored = tx.get(migration.marker) !== undefined
+    if (isStored) migration.convert(tx)
     const isParentAbsent = isStored
       ? optional !== undefined && !hasCell(tx, optional.prefix)
       : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
     if (!isStored) {
       for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
-      parts.mark(tx)
+      migration.mark(tx)
     }
     if (optional === undefined) return
     const { node: around, prefix: at } = optional
@@ -382,7 +384,7 @@ class Impl<A> implements DDoc<A, any> {
       if (next.length > 0 && (node.isOptional || node.codec === undefined)) this.#noteNewLeaves(tx)
       // Replacing the whole object needs nothing of the stored one. So it works even if this process can't read or
       // migrate that.
-      if (this.path.length === 0) this.#root.parts.mark(tx)
+      if (this.path.length === 0) this.#root.migration.mark(tx)
       else this.#prepare(tx, next.length === 0)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
       else if (next.length === 0) tx.delete(prefix)

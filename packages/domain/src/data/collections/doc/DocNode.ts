@@ -11,6 +11,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { cellPath, of as shapeOf, type Shape } from "../../../core/values/Shape.ts"
 import { Codec } from "../../schema/Codec.ts"
+import { isBranch, unwrapOptional } from "./branches.ts"
 
 const Empty = Schema.Struct({})
 
@@ -34,7 +35,7 @@ export class DocNode {
 
   constructor(given: SchemaAST.AST, isEntry = false) {
     this.isOptional = isEntry || SchemaAST.isOptional(given)
-    const ast = SchemaAST.isOptional(given) ? unwrapOptional(given) : given
+    const ast = unwrapOptional(given)
     this.schema = Schema.make<Schema.Top>(ast)
     if (!isBranch(ast)) {
       this.codec = new Codec(this.schema)
@@ -79,22 +80,3 @@ export class DocNode {
     return this.fields.get(key) ?? this.entry
   }
 }
-
-/**
- * For `Schema.optional(object)`, which is a union with `undefined`, returns the object. Returns other Schemas
- * unchanged.
- */
-const unwrapOptional = (ast: SchemaAST.AST): SchemaAST.AST => {
-  if (!SchemaAST.isUnion(ast) || ast.checks !== undefined) return ast
-  const [object, ...others] = ast.types.filter((type) => !SchemaAST.isUndefined(type))
-  return object !== undefined && others.length === 0 && isBranch(object) ? object : ast
-}
-
-/** Whether each field can have a cell of its own: nothing is checked or transformed across fields. */
-const isBranch = (ast: SchemaAST.AST): ast is SchemaAST.Objects =>
-  SchemaAST.isObjects(ast) &&
-  ast.encoding === undefined &&
-  ast.checks === undefined &&
-  ast.propertySignatures.every(({ name }) => typeof name === "string") &&
-  ast.indexSignatures.length <= 1 &&
-  ast.indexSignatures.every(({ parameter }) => SchemaAST.isString(parameter) && parameter.checks === undefined)

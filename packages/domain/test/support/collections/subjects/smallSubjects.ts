@@ -1,5 +1,5 @@
 /**
- * Tests `DRef` (one value), `DStruct` (a few fields), `DCounter` and `DSet`. Random operations run on them and on plain
+ * Tests `DRef`, `DCounter` and `DSet`. Random operations run on them and on plain
  * JavaScript values, and must give the same results.
  */
 import * as Effect from "effect/Effect"
@@ -8,7 +8,6 @@ import * as Schema from "effect/Schema"
 import * as DCounter from "../../../../src/data/collections/DCounter.ts"
 import * as DRef from "../../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../../src/data/collections/DSet.ts"
-import * as DStruct from "../../../../src/data/collections/DStruct.ts"
 import type { Step, Subject } from "./Subject.ts"
 
 interface Ref {
@@ -86,72 +85,6 @@ export const refSubject: Subject<DRef.DRef<string>, Ref> = {
     }
   },
   readEverything: (ref) => ({ text: "everything", effect: ref.get, model: refValue })
-}
-
-interface Fields {
-  readonly a: number
-  readonly b: ReadonlyArray<string>
-  readonly c: boolean
-}
-const initial: Fields = { a: 1, b: ["x"], c: false }
-
-interface StructModel {
-  fields: Fields
-}
-
-export const structSubject: Subject<DStruct.DStruct<Fields>, StructModel> = {
-  name: "DStruct",
-  make: () =>
-    DStruct.make("struct", {
-      fields: { a: Schema.Number, b: Schema.Array(Schema.String), c: Schema.Boolean },
-      initial
-    }),
-  model: () => ({ fields: initial }),
-  step: (struct, _model, random): Step<StructModel> => {
-    const n = random.below(1000)
-    switch (random.below(8)) {
-      case 0:
-        return { text: "get", effect: struct.get, model: (m) => m.fields }
-      case 1:
-        return { text: "getField(b)", effect: struct.getField("b"), model: (m) => m.fields.b }
-      case 2:
-        return {
-          text: `setField(a, ${n})`,
-          effect: struct.setField("a", n),
-          model: (m) => void (m.fields = { ...m.fields, a: n })
-        }
-      case 3:
-        return {
-          text: `setField(b, [${n}])`,
-          effect: struct.setField("b", [String(n)]),
-          model: (m) => void (m.fields = { ...m.fields, b: [String(n)] })
-        }
-      case 4:
-        return {
-          text: `patch({ a: ${n}, c: true })`,
-          effect: struct.patch({ a: n, c: true }),
-          model: (m) => void (m.fields = { ...m.fields, a: n, c: true })
-        }
-      case 5:
-        return {
-          text: "modifyField(a)",
-          effect: struct.modifyField("a", (a) => a + n),
-          model: (m) => {
-            const before = m.fields.a
-            m.fields = { ...m.fields, a: before + n }
-            return before
-          }
-        }
-      case 6: {
-        const form = { a: n, misspelt: true }
-        const reason = Effect.map(Effect.flip(struct.patch(form)), ({ reason }) => reason._tag)
-        return { text: "patch with an unknown field", effect: reason, model: () => "InvalidInput" }
-      }
-      default:
-        return { text: "reset", effect: struct.reset, model: (m) => void (m.fields = initial) }
-    }
-  },
-  readEverything: (struct) => ({ text: "everything", effect: struct.get, model: (m) => m.fields })
 }
 
 export const counterSubject: Subject<DCounter.DCounter, { n: number }> = {

@@ -5,14 +5,13 @@ import { jobsSubject } from "./jobsSubject.ts"
 import { listSubject } from "./listSubject.ts"
 import { indexedSubject, mapSubject, totalsSubject } from "./mapSubject.ts"
 import { queueSubject } from "./queueSubject.ts"
-import { counterSubject, refSubject, setSubject, structSubject } from "./smallSubjects.ts"
+import { counterSubject, refSubject, setSubject } from "./smallSubjects.ts"
 import type { Subject } from "./Subject.ts"
 import { topicSubject } from "./topicSubject.ts"
 
 /** Each has a collection, its model, and the operations that can run on both. */
 export const subjects: ReadonlyArray<Subject<any, any>> = [
   refSubject,
-  structSubject,
   counterSubject,
   mapSubject("numbers"),
   mapSubject("structs"),

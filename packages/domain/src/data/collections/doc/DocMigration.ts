@@ -1,5 +1,5 @@
 /**
- * Migrates an object whose parts have cells of their own: a `DDoc` or a `DStruct`.
+ * Migrates a `DDoc`, whose leaves have cells of their own.
  *
  * A migration converts the whole object, and may move data between parts. So reads convert all cells in memory, and the
  * first write replaces all cells in its transaction.
@@ -20,7 +20,7 @@ import { tryRead } from "../../schema/CollectionValues.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
-import type { Collection, Examiner } from "./Collection.ts"
+import type { Collection, Examiner } from "../base/Collection.ts"
 
 /** How an object is divided into cells. */
 export interface Division {
@@ -46,7 +46,7 @@ interface Converted {
 /** The key of an object's marker. */
 export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
 
-export class Parts {
+export class DocMigration {
   readonly marker: Key
   private readonly base: Collection<any>
   private readonly division: Division
@@ -80,7 +80,7 @@ export class Parts {
     }
   }
 
-  get hasMigrations(): boolean {
+  private get hasMigrations(): boolean {
     return this.base.registration.migrations.length > 0
   }
 
