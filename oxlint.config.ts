@@ -184,8 +184,7 @@ const serverArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   serve: serving,
   monitoring: ["auth"],
   admin: ["protocol", "auth", "serve", "monitoring"],
-  chaos: [],
-  cli: [...serving, "serve", "admin", "chaos"]
+  cli: [...serving, "serve", "admin"]
 }
 
 /** The same for the folders of `server/src/serve`. The files beside them connect them, so no folder imports those. */

@@ -137,8 +137,8 @@ const check = (folder: string, project: Project): void => {
   const page = runCode(readPage)
   report(page.ok, "the server finds its web page", page.text)
   const weft = join("node_modules", "@weft", "server", "dist", "node", "src", "weft.js")
-  const chaos = run(folder, nodeOf(NODE_VERSIONS[0]!), [weft, "chaos", "--time", "1 millis"])
-  report(chaos.ok, "weft chaos starts a cluster", chaos.text)
+  const help = run(folder, nodeOf(NODE_VERSIONS[0]!), [weft, "--help"])
+  report(help.ok && help.stdout.includes("serve"), "weft loads its commands", help.text)
   const old = runCode(opening("file:s.weft"), NODE_TOO_OLD)
   report(!old.ok && /Node 22/.test(old.text), `the file store refuses Node ${NODE_TOO_OLD}`, old.text)
   for (const { address, advice, name } of oldDrivers.filter((driver) => driver.name in project.has)) {

@@ -4,7 +4,7 @@
  * module that a program does not use, but little of a joined file.
  */
 import { existsSync, globSync, readFileSync } from "node:fs"
-import { basename, dirname, join, relative } from "node:path"
+import { dirname, join, relative } from "node:path"
 import { parseSync } from "oxc-parser"
 import { build, type OutputChunk } from "rolldown"
 
@@ -26,9 +26,6 @@ export const withImports = (files: ReadonlyArray<string>): ReadonlySet<string> =
 /** Lets the source maps of the joined files name the TypeScript sources. */
 const withMap = (file: string) =>
   existsSync(`${file}.map`) ? { code: readFileSync(file, "utf8"), map: readFileSync(`${file}.map`, "utf8") } : null
-
-/** `weft chaos` starts these by their paths, and expects them beside its own code. Joined code is in the top folder. */
-const workers = "./dist/src/chaos/*Worker.js"
 
 /**
  * A module in two files would have its state and its classes twice. Files that import each other would run their
@@ -60,10 +57,7 @@ export const joinModules = async (
     globSync(patterns.map((pattern) => join(folder, pattern.replace("*", "**/*"))))
   const main = withImports(filesOf(together))
   const { output } = await build({
-    input: Object.fromEntries([
-      ...filesOf(entries).map((file) => [relative(dist, file).replace(/\.js$/, ""), file]),
-      ...globSync(join(folder, workers)).map((file) => [basename(file, ".js"), file])
-    ]),
+    input: Object.fromEntries(filesOf(entries).map((file) => [relative(dist, file).replace(/\.js$/, ""), file])),
     platform: "node",
     external: (name, _importer, isResolved) => !isResolved && !name.startsWith(".") && !name.startsWith(dist),
     treeshake: false,

@@ -1,14 +1,14 @@
 /**
  * Three nodes in their own processes, while processes, the network and disks fail: one round of faults for each kind of node
- * fault. `weft chaos --disks` is the full size.
+ * fault. `npm run chaos -- raft` is the full size.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
-import { chaos } from "../../testing/raftChaos/chaos.ts"
-import { Cluster } from "../../testing/raftChaos/Cluster.ts"
-import { nodeFaults } from "../../testing/raftChaos/faults.ts"
-import { Load } from "../../testing/raftChaos/load.ts"
+import { chaos } from "./chaos/chaos.ts"
+import { Cluster } from "./chaos/Cluster.ts"
+import { nodeFaults } from "./chaos/faults.ts"
+import { Load } from "./chaos/load.ts"
 import { memoryDirectory } from "../file/support.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 

@@ -98,7 +98,7 @@ it("a scope does not wait forever for a disk that hangs", async () => {
   const args = [
     "--no-warnings",
     "--import",
-    script("../../testing/hangingLog.ts"),
+    script("../support/hangingLog.ts"),
     script("../support/hungDiskWorker.ts"),
     file
   ]

@@ -22,14 +22,6 @@ export const reveal = toggle("reveal", "Shows and searches the fields that the S
 export const duration = (name: string, description: string) =>
   optional(Flag.withSchema(Flag.String(name), Schema.DurationFromString), description)
 
-/** A whole number from 1 on. */
-export const whole = (name: string, description: string, fallback: number, most: number) =>
-  Flag.Int(name).pipe(
-    Flag.withSchema(Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: most }))),
-    Flag.withDescription(description),
-    Flag.withDefault(fallback)
-  )
-
 const defaultLimit = 100
 
 export const limit = withDefault(Flag.Int("limit"), defaultLimit, "Handles at most this many")

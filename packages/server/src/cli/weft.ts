@@ -27,15 +27,13 @@ import { clearReports, drop, reset } from "./stores/drop.ts"
 import { check, compact } from "./stores/file.ts"
 import { move } from "./stores/move.ts"
 import { postgresSql } from "./stores/postgresSql.ts"
-import { bench } from "./trials/bench.ts"
-import { chaos } from "./trials/chaos.ts"
 
 export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
     {
       group: "Servers",
-      commands: [serve, status, problems, clients, token, member, snapshot, postgresSql, bench, chaos]
+      commands: [serve, status, problems, clients, token, member, snapshot, postgresSql]
     },
     {
       group: "Collections",

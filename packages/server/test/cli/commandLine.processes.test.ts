@@ -243,21 +243,6 @@ describe("the command line", () => {
     expect(JSON.parse((await run("get", "users", "ada", "--json")).printed)).toEqual({ name: "Ada", age: 36 })
   })
 
-  it("measures a store, and leaves nothing in it", async () => {
-    const { errors, printed } = await run("bench", "--time", "50 millis", "--clients", "2", "--json")
-    const rows = printed.split("\n").map((line) => JSON.parse(line))
-    expect({ errors, names: rows.map(({ operation }) => operation) }).toEqual({
-      errors: "",
-      names: ["write", "read", "read and write"]
-    })
-    for (const row of rows) {
-      expect(row.perSecond).toBeGreaterThan(0)
-      expect(row.longestMillis).toBeGreaterThanOrEqual(row.medianMillis)
-    }
-    expect((await run("range", "weft-bench")).printed).toBe("")
-    expect((await run("bench", "--clients", "0")).exitCode).toBe(1)
-  })
-
   it("prints what it has taken before it closes the store", async () => {
     const backend = MemoryBackend.make()
     const served = Layer.succeed(Backend, backend)

@@ -3,9 +3,9 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { SocketServer } from "effect/socket/SocketServer"
-import type { Serve } from "@weft/backends/testing/RaftChaos"
 import { Store } from "@weft/domain/Store"
-import * as StoreServer from "../StoreServer.ts"
+import * as StoreServer from "@weft/server/StoreServer"
+import type { Serve } from "../../packages/backends/test/raft/chaos/nodeWorker.ts"
 import { offered } from "./workload.ts"
 
 const server = Layer.provide(StoreServer.layerWith(offered, { port: 0, rawStore: true }), Store.layer())

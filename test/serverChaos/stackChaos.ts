@@ -1,14 +1,16 @@
 /**
- * The *fault run* of `weft chaos`. Runs a Raft cluster of servers and some client processes with default settings,
- * while one server after the other fails. Checks that nothing is lost or doubled, that no call fails and no lock is
- * lost, and that clients go on during each fault, whether they have connected before it (old) or after it (new). Half
- * of the clients use the whole store, and half typed handles.
+ * Runs a Raft cluster of servers and some client processes with default settings, while one server after the other
+ * fails (`npm run chaos -- servers`). Checks that nothing is lost or doubled, that no call fails and no lock is lost,
+ * and that clients go on during each fault, whether they have connected before it (old) or after it (new). Half of the
+ * clients use the whole store, and half typed handles.
  */
-import { pathToFileURL } from "node:url"
 import * as Struct from "effect/Struct"
-import { Cluster, type Member, type Report as NodeReport, Timeline } from "@weft/backends/testing/RaftChaos"
 import { Prng } from "@weft/domain/testing/Prng"
-import { Client, moduleHere } from "./Client.ts"
+import type { Report as NodeReport } from "../../packages/backends/test/raft/chaos/chaos.ts"
+import { Cluster } from "../../packages/backends/test/raft/chaos/Cluster.ts"
+import type { Member } from "../../packages/backends/test/raft/chaos/Member.ts"
+import { Timeline } from "../../packages/backends/test/raft/chaos/Timeline.ts"
+import { Client } from "./Client.ts"
 import type { Command } from "./clientWorker.ts"
 import { type FaultKind, faults } from "./faults.ts"
 import { type ClientKind, differences, disorder, type Order } from "./ledger.ts"
@@ -157,7 +159,7 @@ function* plan(faultsPerKind: number, prng: Prng): Generator<readonly [FaultKind
 /** Runs until the faults are over or something is wrong. */
 export const stackChaos = async (options: Options): Promise<Report> => {
   const prng = new Prng(options.seed)
-  const server = pathToFileURL(moduleHere("serverWorker")).href
+  const server = import.meta.resolve("./serverWorker.ts")
   const cluster = await Cluster.start({ ...options, consistency: "linearizable", hasSpares: true, server })
   const run = new Run(cluster, prng.fork(), options.leaseMillis)
   const stop = (): Promise<void> => {

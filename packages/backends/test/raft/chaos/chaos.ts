@@ -9,14 +9,6 @@ import { type Counts, Load } from "./load.ts"
 import type { Member } from "./Member.ts"
 import type { FaultTime, Second } from "./Timeline.ts"
 
-// The parts from which `weft chaos` builds its run of servers and clients.
-export { Cluster } from "./Cluster.ts"
-export { nodeFaults, separate } from "./faults.ts"
-export type { Member } from "./Member.ts"
-export { clients } from "./network.ts"
-export type { Serve } from "./nodeWorker.ts"
-export { Timeline } from "./Timeline.ts"
-
 export interface Options extends Omit<ClusterOptions, "hasSpares" | "server"> {
   readonly seed: number
   /** Ends the run after this time, in milliseconds, or after this number of rounds with one or two faults each. */

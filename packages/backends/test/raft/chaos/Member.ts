@@ -2,7 +2,6 @@
 import { type ChildProcess, execFileSync, fork } from "node:child_process"
 import * as os from "node:os"
 import * as path from "node:path"
-import { fileURLToPath } from "node:url"
 import type { Network } from "./network.ts"
 import type { Answer, End, Request, Status, Told } from "./nodeWorker.ts"
 
@@ -49,11 +48,11 @@ export class Member {
   private load(): ChildProcess {
     const { consistency, id, members, server = "" } = this.options
     return fork(
-      fileURLToPath(import.meta.resolve("@weft/backends/testing/RaftChaosNode")),
+      path.join(import.meta.dirname, "nodeWorker.ts"),
       [id, this.log, JSON.stringify(members), consistency, server],
       {
         stdio: ["ignore", "ignore", "pipe", "ipc"],
-        execArgv: ["--no-warnings", "--import", import.meta.resolve("@weft/raft/testing/hangingLog")],
+        execArgv: ["--no-warnings", "--import", import.meta.resolve("@weft/raft/test/hangingLog")],
         env: { ...process.env, NODE_COMPILE_CACHE: compileCache, WEFT_HANG: this.hangFile }
       }
     )

@@ -9,7 +9,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { LogStorageError } from "@weft/raft/LogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
-import * as RaftBackend from "../../src/RaftBackend.ts"
+import * as RaftBackend from "../../../src/RaftBackend.ts"
 import { type Done, type Operation, perform } from "./operations.ts"
 
 export interface Request {

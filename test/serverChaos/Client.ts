@@ -7,10 +7,6 @@ import * as path from "node:path"
 import type { Command, Told } from "./clientWorker.ts"
 import type { Journal } from "./ledger.ts"
 
-/** Returns the path of a module of this folder, in the sources or in a build. */
-export const moduleHere = (name: string): string =>
-  path.join(import.meta.dirname, name + path.extname(import.meta.filename))
-
 export class Client {
   /** Whether the process has yet to start, or to do its last command. */
   isBusy = true
@@ -24,7 +20,7 @@ export class Client {
     placed: (told: Told & { readonly _tag: "Placed" }) => void,
     failed: (message: string) => void
   ) {
-    this.child = fork(moduleHere("clientWorker"), args, {
+    this.child = fork(path.join(import.meta.dirname, "clientWorker.ts"), args, {
       stdio: ["ignore", "ignore", "pipe", "ipc"],
       execArgv: ["--no-warnings"]
     })

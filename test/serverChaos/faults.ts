@@ -2,7 +2,10 @@
  * The faults that `stackChaos.ts` causes, and that a cluster must hide from its clients. Each function hits one server,
  * and returns the function that ends the fault.
  */
-import { type Cluster, clients, type Member, separate } from "@weft/backends/testing/RaftChaos"
+import type { Cluster } from "../../packages/backends/test/raft/chaos/Cluster.ts"
+import { separate } from "../../packages/backends/test/raft/chaos/faults.ts"
+import type { Member } from "../../packages/backends/test/raft/chaos/Member.ts"
+import { clients } from "../../packages/backends/test/raft/chaos/network.ts"
 
 type Fault = (cluster: Cluster, victim: Member) => Promise<() => void> | (() => void)
 

@@ -1,15 +1,23 @@
-/** `weft bench`: measures how fast a store is, as this machine sees it. */
+/**
+ * `npm run bench:store -- --store ADDRESS`: measures how fast a store is, as this machine sees it. `--help` lists the
+ * options. Those of the store are the same as for `weft`.
+ */
+import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
+import * as NodeServices from "@effect/platform-node/NodeServices"
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import { DMap, type Store, Tx } from "@weft/domain"
+import { weftVersion } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { onStore, showStoreError, target } from "../common.ts"
-import { duration, whole } from "../flags.ts"
-import { printRows, type Row } from "../output.ts"
+import { onStore, showStoreError, target } from "../packages/server/src/cli/common.ts"
+import { duration } from "../packages/server/src/cli/flags.ts"
+import { printRows, type Row } from "../packages/server/src/cli/output.ts"
 
 const entries = DMap.make("weft-bench", { key: Schema.Int, value: Schema.String })
 
@@ -55,8 +63,16 @@ const measure = Effect.fnUntraced(function* (
   return row
 })
 
-export const bench = Command.make(
-  "bench",
+/** A whole number from 1 on. */
+const whole = (name: string, description: string, fallback: number, most: number) =>
+  Flag.Int(name).pipe(
+    Flag.withSchema(Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: most }))),
+    Flag.withDescription(description),
+    Flag.withDefault(fallback)
+  )
+
+const bench = Command.make(
+  "bench:store",
   {
     ...target,
     time: duration("time", "How long to measure each operation. Default: 3 seconds"),
@@ -74,3 +90,9 @@ export const bench = Command.make(
     )
   }, showStoreError)
 ).pipe(Command.withDescription("Measures how fast a store is. Uses the map weft-bench, and leaves it empty"))
+
+Command.run(bench, { version: weftVersion }).pipe(
+  Effect.provide(NodeServices.layer),
+  Effect.provideService(Logger.LogToStderr, true),
+  NodeRuntime.runMain
+)

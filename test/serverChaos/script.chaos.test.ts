@@ -1,18 +1,29 @@
+/** Runs the cluster runs of `npm run chaos` for a moment, and tests the checks of `servers`. */
+import { execFile } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
+import { promisify } from "node:util"
 import { afterAll, expect, it } from "vitest"
-import { differences, disorder, lockOf, stepKey, steps } from "../../src/chaos/ledger.ts"
-import { runWeft } from "../support/runWeft.ts"
+import { differences, disorder, lockOf, stepKey, steps } from "./ledger.ts"
 
-const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-cli-"))
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-chaos-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
-it("weft chaos: old and new clients go on during each kind of fault", { timeout: 600_000 }, async () => {
+const script = path.join(import.meta.dirname, "../../scripts/chaos.ts")
+
+/** Returns the report. Rejects, with all that the script has printed, if its exit code is not 0. */
+const chaos = async (...args: ReadonlyArray<string>) => {
+  const { stdout } = await promisify(execFile)(process.execPath, [script, ...args, "--json"]).catch((error) => {
+    throw new Error(`${error.message}${error.stdout}`)
+  })
+  return JSON.parse(stdout)
+}
+
+it("servers: old and new clients go on during each kind of fault", { timeout: 600_000 }, async () => {
   // Beside other tests, a failover may outlast the default lease.
-  const { errors, printed } = await runWeft({})("chaos", "--faults=1", "--seed=1", "--lease=2 minutes", "--json")
-  const { operations, stalls, wrong } = JSON.parse(printed)
-  expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
+  const { operations, stalls, wrong } = await chaos("servers", "--faults=1", "--lease=120000")
+  expect(wrong).toEqual([])
   expect(stalls).toMatchObject(
     ["kill", "pause", "powerCut", "partition", "silence"].flatMap((fault) =>
       ["store", "typed"].map((client) => ({ fault, client, times: 1 }))
@@ -48,21 +59,10 @@ it("a journal that lacks an entry, has one twice, or has another order is wrong"
     expect(disorder({ written: [0, 1, 2], heard })).toHaveLength(1)
 })
 
-it("weft chaos --disks starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
+it("raft: starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
   const report = path.join(directory, "chaos.html")
-  const { errors, printed } = await runWeft({})(
-    "chaos",
-    "--disks",
-    "--time",
-    "1 millis",
-    "--seed",
-    "1",
-    "--json",
-    "--report",
-    report
-  )
-  const { faults, operations, wrong } = JSON.parse(printed)
-  expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
+  const { faults, operations, wrong } = await chaos("raft", "--minutes=0.0001", "--report", report)
+  expect(wrong).toEqual([])
   expect(operations).toBeGreaterThan(0)
   expect(fs.readFileSync(report, "utf8")).toContain(`<td>${Object.keys(faults)[0]}</td>`)
 })

@@ -1,6 +1,6 @@
 /** Makes a web page of a chaos run: what the clients got in each second, and when which faults lasted. One file, no scripts. */
-import type * as RaftChaos from "@weft/backends/testing/RaftChaos"
-import type { Row } from "../output.ts"
+import type * as RaftChaos from "../../packages/backends/test/raft/chaos/chaos.ts"
+import type { Row } from "../../packages/server/src/cli/output.ts"
 
 type Report = Pick<RaftChaos.Report, "timeline" | "wrong">
 
