@@ -8,8 +8,6 @@ export interface Benchmark {
   readonly title: string
   /** What must be installed. A benchmark installs nothing. */
   readonly needs?: ReadonlyArray<Needed>
-  /** Measures all processes on one processor. A message to another one costs up to half as much again. */
-  readonly onOneProcessor?: true
   /** Its subjects start processes for all their work, so the runner starts none for them. */
   readonly isApplication?: true
   /** Runs once, before all repetitions. */
@@ -22,9 +20,6 @@ const redis = { program: "redis-server", packages: ["redis-server"] }
 const ceph = { program: "ceph-osd", packages: ["ceph-mon", "ceph-osd", "librados2"] }
 const etcd = { program: "etcd", packages: ["etcd-server"] }
 const pySyncObj = { program: "syncobj_admin", packages: ["python3-pysyncobj"] }
-const zooKeeper = { program: "/usr/share/zookeeper/bin/zkServer.sh", packages: ["zookeeper"] }
-const chrt = { program: "chrt", packages: ["util-linux"] }
-const taskset = { program: "taskset", packages: ["util-linux"] }
 
 const workloadsOf = async (...modules: ReadonlyArray<Promise<{ readonly workloads: ReadonlyArray<Workload> }>>) =>
   (await Promise.all(modules)).flatMap(({ workloads }) => workloads)
@@ -48,12 +43,6 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/burst.ts"))
   },
-  counters: {
-    title: "additions to counters by key, beside one DCounter",
-    needs: [redis, postgres],
-    isApplication: true,
-    load: () => workloadsOf(import("./applications/counters.ts"))
-  },
   "hand-overs": {
     title: "a mutex and a semaphore between processes, beside a list in Redis",
     needs: [redis, postgres],
@@ -66,28 +55,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/requests.ts"))
   },
-  workflows: {
-    title: "durable workflows on PostgreSQL, beside DBOS",
-    needs: [postgres],
-    isApplication: true,
-    load: () => workloadsOf(import("./applications/workflows.ts"))
-  },
   retwis: {
     title: "timelines of a clone of Twitter, beside ioredis and SQLite",
     needs: [redis],
     isApplication: true,
     load: () => workloadsOf(import("./applications/retwis.ts"))
-  },
-  bystanders: {
-    title: "a live query and an idle worker beside a busy writer, against a quiet store",
-    needs: [postgres, redis],
-    isApplication: true,
-    load: () => workloadsOf(import("./applications/bystanders.ts"))
-  },
-  fanout: {
-    title: "1,000 WebSockets on live queries, beside a broadcast of ws",
-    isApplication: true,
-    load: () => workloadsOf(import("./applications/fanout.ts"))
   },
   "cold-start": {
     title: "a new process adds one job, beside BullMQ",
@@ -104,28 +76,6 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/jobs.ts"))
   },
-  "job-groups": {
-    title: "groups of jobs beside BullMQ's plain jobs, and flows beside its flows",
-    needs: [redis],
-    isApplication: true,
-    load: async () => (await import("./applications/jobs.ts")).groupWorkloads
-  },
-  "job-bytes": {
-    title: "bytes for a job: what 16 workers receive against one, and PostgreSQL's WAL beside pg-boss",
-    needs: [postgres, redis],
-    isApplication: true,
-    load: async () => (await import("./applications/jobs.ts")).byteWorkloads
-  },
-  ycsb: {
-    title: "YCSB's reads, updates and scans, beside SQLite and ioredis",
-    needs: [redis],
-    isApplication: true,
-    load: () => workloadsOf(import("./applications/ycsb.ts"))
-  },
-  "bulk-load": {
-    title: "CPU time, memory and file size of a large load, beside SQLite",
-    load: () => workloadsOf(import("./applications/bulk.ts"))
-  },
   move: {
     title: "a move from a file to PostgreSQL beside 500 commits a second, against a backup and a restore",
     needs: [postgres],
@@ -140,10 +90,6 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "jobs in simulated time, with 1 to 16 workers",
     load: async () => (await import("./applications/simulated.ts")).jobWorkloads
   },
-  retries: {
-    title: "three retry schedules and the default, in simulated time",
-    load: () => workloadsOf(import("./applications/retries.ts"))
-  },
   transactions: {
     title: "transactions in memory, beside TxRef",
     load: () => workloadsOf(import("./memory/uncontended.ts"), import("./memory/contended.ts"))
@@ -152,23 +98,14 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "collections in memory, large against small",
     load: () => workloadsOf(import("./memory/map.ts"), import("./memory/queue.ts"), import("./memory/collections.ts"))
   },
-  "map-memory": {
-    title: "heap of a DMap entry, beside a plain Map",
-    load: () => workloadsOf(import("./memory/mapMemory.ts"))
-  },
   "live-queries": {
     title: "a writer beside 1,000 live queries, against one alone",
     load: () => workloadsOf(import("./memory/liveQueries.ts"))
   },
-  locks: { title: "locks on paths", load: () => workloadsOf(import("./memory/locks.ts")) },
   tuples: {
     title: "a tuple written and taken, beside Rinda",
     needs: [ruby],
     load: () => workloadsOf(import("./memory/tuples.ts"))
-  },
-  "file-commits": {
-    title: "durable commits to a file, beside SQLite, LMDB and LevelDB",
-    load: () => workloadsOf(import("./file/commits.ts"))
   },
   "file-processes": {
     title: "four processes on one cell of a file",
@@ -200,40 +137,14 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [ceph],
     load: () => workloadsOf(import("./servers/ceph.ts"))
   },
-  "remote-map": {
-    title: "a DMap over TCP, beside Effect's RPC and Redis",
-    needs: [redis, taskset],
-    onOneProcessor: true,
-    load: () => workloadsOf(import("./servers/remoteMap.ts"))
-  },
-  "remote-tuples": {
-    title: "a tuple space over TCP, beside Rinda",
-    needs: [ruby],
-    load: () => workloadsOf(import("./servers/remoteTuples.ts"))
-  },
-  "tuple-hand-over": {
-    title: "a tuple that takers wait for on Redis, beside BLPOP",
-    needs: [redis],
-    load: () => workloadsOf(import("./servers/tupleHandOver.ts"))
-  },
   "remote-locks": {
     title: "a lock over typed RPC, beside the same on a RemoteStore",
     load: () => workloadsOf(import("./servers/remoteLocks.ts"))
-  },
-  notifications: {
-    title: "from a write to the fiber that waits for it",
-    needs: [redis],
-    load: () => workloadsOf(import("./servers/notifications.ts"))
   },
   "raft-throughput": {
     title: "commands of a replicated map in memory, beside PySyncObj",
     needs: [pySyncObj],
     load: async () => (await import("./raft/raft.ts")).throughput
-  },
-  "raft-latency": {
-    title: "one command of a replicated map",
-    needs: [chrt],
-    load: async () => (await import("./raft/raft.ts")).latency
   },
   "raft-durable": {
     title: "commands of a replicated map on disks, beside etcd",
@@ -244,10 +155,5 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "linearizable reads over RPC, beside etcd",
     needs: [etcd],
     load: async () => (await import("./raft/raft.ts")).reads
-  },
-  "raft-lock": {
-    title: "a lock on three nodes, beside ZooKeeper",
-    needs: [zooKeeper],
-    load: () => workloadsOf(import("./raft/lock.ts"))
   }
 }

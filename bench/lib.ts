@@ -6,8 +6,8 @@
  */
 import * as Effect from "effect/Effect"
 
-/** `perSecond`: higher is better. `micros`, a latency, `cpuSeconds` and `bytes`: lower is better. */
-export type Unit = "perSecond" | "micros" | "cpuSeconds" | "bytes"
+/** `perSecond`: higher is better. `micros`, a latency: lower is better. */
+export type Unit = "perSecond" | "micros"
 
 export interface Measure {
   readonly value: number

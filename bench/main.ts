@@ -6,7 +6,6 @@
  * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in processes of its own.
  */
 import { spawnSync } from "node:child_process"
-import { readFileSync } from "node:fs"
 import { cpus, loadavg } from "node:os"
 import { parseArgs } from "node:util"
 import { missing } from "../packages/backends/test/services/kit.ts"
@@ -56,23 +55,14 @@ const benchmarkOf = (name: string): Benchmark =>
 
 type Role = "ours" | "peer" | "limit"
 
-/** Keeps this process and those that it starts on the first processor that they may use. Linux only. */
-const stayOnOneProcessor = (): void => {
-  const [first] =
-    /(?<=Cpus_allowed_list:\s*)\d+/.exec(readFileSync("/proc/self/status", "utf8")) ?? fail("No processor")
-  const { status, stderr } = spawnSync("taskset", ["-acp", first, `${process.pid}`], { encoding: "utf8" })
-  if (status !== 0) fail(`taskset could not choose a processor: ${stderr}`)
-}
-
 const run = (subject: Subject | Part) => subject.run(Number(options.seconds), Number(options.scale))
 
 /** In the child process: measures one subject and prints the result. */
 const measureHere = async (address: string): Promise<void> => {
   const [id, workload, role] = JSON.parse(address) as readonly [string, number, Role]
-  const { load, onOneProcessor } = benchmarkOf(id)
+  const { load } = benchmarkOf(id)
   const subject = (await load())[workload]?.[role]
   if (subject === undefined) return fail(`no subject ${address}`)
-  if (onOneProcessor === true) stayOnOneProcessor()
   process.stdout.write(`${JSON.stringify(await run(subject))}\n`)
   // Exit explicitly, because a layer may keep the process alive.
   process.exit(0)

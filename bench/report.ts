@@ -141,7 +141,7 @@ export const number = (value: number): string =>
 
 const range = (one: Figure): string => `${number(one.median)} (${number(one.min)} to ${number(one.max)})`
 
-export const units = { perSecond: "/s", micros: " µs", cpuSeconds: " s of CPU", bytes: " bytes" }
+export const units = { perSecond: "/s", micros: " µs" }
 
 /** Says whether a result that has a goal reaches it. */
 export const goalText = ({ goal, ratioPeer }: Pick<Result, "goal" | "ratioPeer">): string =>

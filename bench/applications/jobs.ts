@@ -11,11 +11,10 @@ import { CALLERS, rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
 import { type Counts, growth, now, sum } from "../support/counts.ts"
 import { onSystem, type Options, postgresQueues, type System } from "../support/systems.ts"
-import type { Api, Backlog } from "./jobsChild.ts"
+import type { Api } from "./jobsChild.ts"
 
 /** A worker has reached its speed after so many jobs, because V8 has then optimized its code. */
 const WARM_UP_JOBS = 15_000
-const LARGE_GROUP = 1_000_000
 const LIGHT_JOBS_PER_SECOND = 10
 const IDLE_SECONDS = 2
 
@@ -63,10 +62,10 @@ const finish = async ({ producer, workers }: Processes) => {
 
 /** Jobs per second. `warmUp` is the share of the backlog that is not measured. */
 const backlogOf =
-  (kind: Backlog, size?: number, batchSize?: number, warmUp = 2 / 3): Scenario =>
+  (size?: number, batchSize?: number, warmUp = 2 / 3): Scenario =>
   async (processes, _seconds, scale) => {
     const count = Math.ceil((size ?? 1.5 * WARM_UP_JOBS * processes.workers.length) * scale)
-    await processes.producer.call("fill", count, kind)
+    await processes.producer.call("fill", count)
     await startWork(processes, batchSize)
     const first = await untilStarted(processes, count * warmUp)
     const before = await countsOf(processes)
@@ -76,25 +75,6 @@ const backlogOf =
     const perJob = growth(before, await countsOf(processes), jobs)
     await finish(processes)
     return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
-  }
-
-/** The bytes that all processes receive for a job. What a worker receives when it starts is part of the warm-up. */
-const receivedBytes: Scenario = async (processes, seconds, scale) => {
-  const { details } = await backlogOf("plain", 24_000)(processes, seconds, scale)
-  return { value: details!["receivedBytes"]! }
-}
-
-/** The WAL for each job, from the first `add` until all jobs have run. */
-const walBytesOf =
-  (jobBytes: number): Scenario =>
-  async (processes, _seconds, scale) => {
-    const jobs = Math.ceil(8000 * scale)
-    const before = await processes.serverCounts()
-    await processes.producer.call("fill", jobs, "plain", jobBytes)
-    await startWork(processes)
-    await untilStarted(processes, jobs)
-    await finish(processes)
-    return { value: growth(before, await processes.serverCounts(), jobs)["walBytes"]! }
   }
 
 /** The median time from `add` to the start of the handler, while most workers are idle. */
@@ -118,25 +98,7 @@ const lightLoad: Scenario = async (processes, seconds, scale) => {
   return withCounts(value, { ...growth(before, after, count), p99Micros, idleMessagesPerSecond: idle["messages"]! })
 }
 
-const backlog = backlogOf("plain")
-
-/** The median time from `add` to the start of a job in a small group, while the workers run those of a large one. */
-const behindLargeGroup: Scenario = async (processes, _seconds, scale) => {
-  const { producer, workers } = processes
-  await producer.call("fill", Math.ceil(LARGE_GROUP * scale), "one group")
-  await startWork(processes)
-  await untilStarted(processes, 100 * scale)
-  const waits: Array<number> = []
-  while (waits.length < 30) {
-    const id = await producer.call("addAlone")
-    const waited = await until(`the start of job ${id}`, async () => {
-      const each = await Promise.all(workers.map((worker) => worker.call("waitedMillis", id)))
-      return each.find((millis) => millis !== null)
-    })
-    waits.push(waited)
-  }
-  return latencies(waits)
-}
+const backlog = backlogOf()
 
 /** Jobs per second that callers add, without workers. */
 const addingBy =
@@ -176,13 +138,13 @@ export const workloads: ReadonlyArray<Workload> = [
   {
     name: "Redis, the first 20,000 jobs of 4 workers",
     unit: "perSecond",
-    ...subjects(backlogOf("plain", 20_000, undefined, 0), 4)
+    ...subjects(backlogOf(20_000, undefined, 0), 4)
   },
   {
     name: "Redis, batches of 100 beside plain jobs, 1 worker",
     unit: "perSecond",
     // The measured part of a smaller backlog would be gone after a few polls.
-    ours: subjects(backlogOf("plain", 4 * WARM_UP_JOBS, 100), 1).ours,
+    ours: subjects(backlogOf(4 * WARM_UP_JOBS, 100), 1).ours,
     peer: subjects(backlog, 1).peer,
     floor: 2,
     goal: 4
@@ -190,18 +152,6 @@ export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
   { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(addingBy(CALLERS), 0), goal: 0.8 },
   { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }
-]
-
-export const groupWorkloads: ReadonlyArray<Workload> = [
-  { name: "Redis, 1,000 groups, 1 worker", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 1), goal: 0.5 },
-  { name: "Redis, 1,000 groups, 4 workers", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 4) },
-  { name: "Redis, flows of 100 children, 1 worker", unit: "perSecond", ...subjects(backlogOf("flows"), 1), goal: 0.9 },
-  { name: "Redis, flows of 100 children, 4 workers", unit: "perSecond", ...subjects(backlogOf("flows"), 4) },
-  {
-    name: "Redis, from add to start behind 1,000,000 jobs of another group",
-    unit: "micros",
-    ours: subjects(behindLargeGroup, 1).ours
-  }
 ]
 
 const onPostgres = (name: string, scenario: Scenario, workers: number, peers: ReadonlyArray<System>) => {
@@ -220,20 +170,4 @@ export const postgresWorkloads: ReadonlyArray<Workload> = [
   ...onPostgres("a backlog of 90,000, 4 workers", backlog, 4, postgresQueues).map((workload) =>
     workload.peer?.name === "pg-boss" ? { ...workload, goal: 1.3 } : workload
   )
-]
-
-const received = (workers: number) => subjects(receivedBytes, workers).ours
-
-/** The goals are 1.5 and 1.3 times the bytes of the peer. */
-export const byteWorkloads: ReadonlyArray<Workload> = [
-  {
-    name: "Redis, bytes that 16 workers receive, against 1 worker",
-    unit: "bytes",
-    ours: received(16),
-    peer: { ...received(1), name: "1 worker" },
-    goal: 1 / 1.5
-  },
-  ...[100, 1500]
-    .flatMap((bytes) => onPostgres(`WAL to add and run a job of ${bytes} bytes`, walBytesOf(bytes), 1, ["pg-boss"]))
-    .map((workload): Workload => ({ ...workload, unit: "bytes", goal: 1 / 1.3 }))
 ]

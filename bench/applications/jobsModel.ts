@@ -5,13 +5,11 @@ export interface Mail {
   readonly to: string
   readonly id: number
   readonly addedAt: number
-  readonly text?: string
 }
 
 export interface Jobs {
-  readonly add: (mail: Mail, group?: string) => Promise<unknown>
-  readonly addMany: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
-  readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
+  readonly add: (mail: Mail) => Promise<unknown>
+  readonly addMany: (mails: ReadonlyArray<Mail>) => Promise<unknown>
   readonly work: (handler: (mail: Mail) => void) => void
   /** Runs two calls at a time. Only Weft has batches of this kind. */
   readonly workInBatches?: (handler: (mail: Mail) => void, size: number) => void

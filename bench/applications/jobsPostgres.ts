@@ -3,8 +3,6 @@ import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address } from "../support/systems.ts"
 import type { Jobs, Mail } from "./jobsModel.ts"
 
-const addFlow = () => Promise.reject(new Error("Flows are compared only with BullMQ"))
-
 /** The settings that graphile-worker recommends for speed. A worker then locks up to 500 jobs that it has not started. */
 const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 }
 
@@ -16,7 +14,6 @@ export const graphileWorker = async ({ port, system }: Address, handlers: number
   return {
     add: (mail) => utils.addJob("mail", mail),
     addMany: (mails) => utils.addJobs(mails.map((payload) => ({ identifier: "mail", payload }))),
-    addFlow,
     work: (handler) =>
       // The payload is what `add` was given.
       void run({ ...options, preset, concurrency: handlers, taskList: { mail: (mail) => handler(mail as Mail) } }),
@@ -42,7 +39,6 @@ export const pgBoss = async ({ port }: Address, handlers: number): Promise<Jobs>
         "mails",
         mails.map((data) => ({ data }))
       ),
-    addFlow,
     work: (handler) =>
       void boss.work<Mail>("mails", options, async (jobs) => jobs.forEach(({ data }) => handler(data))),
     unfinished: async () => (await boss.getDb().executeSql(unfinished)).rows[0].count,

@@ -1,13 +1,11 @@
-/** Weft's side of `transactions` and `notifications`: `DRef` on the store in memory, in typical transactions. */
+/** Weft's side of `transactions`: `DRef` on the store in memory, in typical transactions. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 import { contendedRate, effectRate, type Subject } from "../lib.ts"
-import { rounds, type Seen } from "../servers/notificationPeers.ts"
 import { FIBERS, five, must } from "../support/peers.ts"
 
 export const Five = Schema.Struct({
@@ -81,34 +79,5 @@ export const contended = (refs: "one" | "own"): Subject => ({
       return { value: perSecond, attempts: attempts / commits, details: { fairness } }
     })
     return onMemory(program)
-  }
-})
-
-/** From `DRef.set` to a waiting fiber, through the stream of changes or through `Tx.retry`. */
-export const notice = (by: "changes" | "retry"): Subject => ({
-  name: by === "changes" ? "DRef.set to a fiber on DRef.changes" : "DRef.set to a fiber in Tx.retry",
-  run: (seconds) => {
-    const ref = DRef.make("noticed", { value: Schema.Int, initial: 0 })
-    const waitAbove = (last: number) =>
-      Tx.transact(
-        Effect.gen(function* () {
-          const value = yield* ref.get
-          return value > last ? value : yield* Tx.retry
-        })
-      )
-    const byRetry = (seen: Seen) =>
-      Effect.gen(function* () {
-        let last = 0
-        while (true) {
-          last = yield* waitAbove(last)
-          seen(last)
-        }
-      })
-    const byChanges = (seen: Seen) =>
-      Stream.runForEach(ref.changes(), (change) =>
-        Effect.sync(() => seen(change._tag === "Added" || change._tag === "Updated" ? change.value : 0))
-      )
-    const watch = by === "changes" ? byChanges : byRetry
-    return onMemory(rounds<unknown, Store>({ watch, write: (value) => ref.set(value) }, seconds))
   }
 })

@@ -13,16 +13,14 @@ import { Store } from "@weft/domain/Store"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
 import { type Measure, type Subject, type Workload, warmUp } from "../lib.ts"
-import { awake } from "./awake.ts"
 import { fiberRate, inDirectory, promiseRate } from "../support/disk.ts"
 import { must } from "../support/peers.ts"
-import type { ExchangeOptions } from "./exchangeChild.ts"
 import type { Load, Loaded, NodeOptions } from "./raftChild.ts"
 
-export const ids = ["a", "b", "c"]
+const ids = ["a", "b", "c"]
 
 /** One process of a cluster: it answers each message of its parent with one of its own. */
-export interface Member {
+interface Member {
   readonly ask: <A>(message: unknown) => Promise<A>
   readonly end: () => void
 }
@@ -33,13 +31,12 @@ const warmUpMin = 8
 /** V8 counts calls. One command at a time would need a minute to optimize everything. */
 const warmUpOutstanding = 64
 
-/** Lets the leader, or a follower, run a load: first to warm up, then to measure. */
+/** Lets the leader run a load: first to warm up, then to measure. */
 const measured = async (
   members: ReadonlyArray<Member & { readonly isLeader: boolean }>,
-  load: Load,
-  onFollower: boolean
+  load: Load
 ): Promise<Loaded> => {
-  const member = members.find(({ isLeader }) => isLeader !== onFollower)
+  const member = members.find(({ isLeader }) => isLeader)
   must(member !== undefined, "the cluster has no leader")
   const outstanding = Math.max(warmUpOutstanding, load.outstanding)
   await member!.ask<Loaded>({ ...load, outstanding, seconds: Math.max(warmUpMin, warmUp(load.seconds)) })
@@ -49,7 +46,7 @@ const measured = async (
 }
 
 /** Ends with the members, whatever happens. */
-export const during = async <M extends Member, A>(members: ReadonlyArray<M>, use: () => Promise<A>): Promise<A> => {
+const during = async <M extends Member, A>(members: ReadonlyArray<M>, use: () => Promise<A>): Promise<A> => {
   try {
     return await use()
   } finally {
@@ -58,10 +55,7 @@ export const during = async <M extends Member, A>(members: ReadonlyArray<M>, use
 }
 
 /** Starts a program of this folder. `first`: its first message. */
-export const forked = <A>(
-  program: string,
-  options: { readonly id: string }
-): Member & { readonly first: Promise<A> } => {
+const forked = <A>(program: string, options: { readonly id: string }): Member & { readonly first: Promise<A> } => {
   const child = path.join(import.meta.dirname, program)
   const process: ChildProcess = fork(child, [JSON.stringify(options)], { execArgv: ["--no-warnings"] })
   const next = <A>(): Promise<A> =>
@@ -83,10 +77,9 @@ export const forked = <A>(
 interface ClusterOptions {
   readonly onDisk?: boolean
   readonly secured?: boolean
-  readonly onFollower?: boolean
 }
 
-const weft = async (load: Load, { onDisk = false, onFollower = false, secured = false }: ClusterOptions = {}) =>
+const weft = async (load: Load, { onDisk = false, secured = false }: ClusterOptions = {}) =>
   inDirectory(async (directory) => {
     const members = ids.map((id) => {
       const options: NodeOptions = { id, secured, log: onDisk ? path.join(directory, id) : undefined }
@@ -98,8 +91,7 @@ const weft = async (load: Load, { onDisk = false, onFollower = false, secured = 
       const roles = await Promise.all(members.map((member) => member.ask<{ readonly isLeader: boolean }>(named)))
       return measured(
         members.map((member, i) => ({ ...member, isLeader: roles[i]!.isLeader })),
-        load,
-        onFollower
+        load
       )
     })
   })
@@ -213,41 +205,6 @@ export const throughput: ReadonlyArray<Workload> = [
   besidePySyncObj("10 bytes, 64 in flight", { ...small, outstanding: 64 }, 20),
   besidePySyncObj("20,000 random bytes, 1,000 in flight", { outstanding: 1000, valueBytes: 20_000 }, 1)
 ]
-
-/** Three processes that send each other the messages of one command, without Raft. */
-const exchange = (onFollower: boolean): Subject => ({
-  name: "the same messages without Raft",
-  run: (seconds) =>
-    awake(async () => {
-      const start = (options: ExchangeOptions) => forked<{ readonly port: number }>("exchangeChild.ts", options)
-      const leader = start({ id: "a", isClient: !onFollower })
-      return during([leader], async () => {
-        const { port } = await leader.first
-        const followers = [start({ id: "b", port, isClient: onFollower }), start({ id: "c", port, isClient: false })]
-        return during(followers, async () => {
-          await Promise.all(followers.map(({ first }) => first))
-          const client = onFollower ? followers[0]! : leader
-          await client.ask(warmUp(seconds))
-          return { value: await client.ask<number>(seconds) }
-        })
-      })
-    })
-})
-
-const oneCommand = (where: string, options: ClusterOptions): Workload => ({
-  name: `one command on the ${where}`,
-  unit: "micros",
-  ours: {
-    name: `Weft's Raft, one command on the ${where}`,
-    run: async (seconds) => {
-      const load = { ...small, outstanding: 1, seconds }
-      return { value: (await awake(() => weft(load, options))).p50Micros }
-    }
-  },
-  limit: exchange(options.onFollower === true)
-})
-
-export const latency: ReadonlyArray<Workload> = [oneCommand("leader", {}), oneCommand("follower", { onFollower: true })]
 
 const durable = (outstanding: number, floor?: number): Workload => ({
   name: `100 bytes, ${outstanding} in flight`,

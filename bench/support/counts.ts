@@ -24,14 +24,6 @@ export const ownCpuMicros = (): number => {
   return system + user
 }
 
-const ownIo = (field: RegExp): number => Number(field.exec(readFileSync("/proc/self/io", "utf8"))![1])
-
-/** Bytes that this process has read, from sockets and files. Linux only. */
-export const ownReceivedBytes = (): number => ownIo(/^rchar: (\d+)/m)
-
-/** The same for the bytes that it has written. */
-export const ownSentBytes = (): number => ownIo(/^wchar: (\d+)/m)
-
 /** The fields of `/proc/PID/stat` after the program's name. A process that has ended has none. */
 const statOf = (pid: number | string): ReadonlyArray<number> => {
   try {

@@ -49,19 +49,6 @@ const before =
   () =>
     performance.now() < until
 
-/** Rate of a synchronous function that waits for the disk. */
-export const wallRate = (f: (i: number) => void, seconds: number): number => {
-  const loop = (goesOn: GoesOn): number => {
-    let count = 0
-    while (goesOn(count)) f(count++)
-    return count
-  }
-  loop(warming(seconds))
-  const from = performance.now()
-  const count = loop(before(from + seconds * 1000))
-  return count / ((performance.now() - from) / 1000)
-}
-
 /** Rate of `writers` loops that each wait for their own promise. */
 export const promiseRate = async (
   one: (writer: number, i: number) => Promise<unknown>,
