@@ -148,17 +148,6 @@ export const followedIndexOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Snap
   )
 }
 
-/** Converts the values of a change. */
-export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value: V) => W): Change<K, W> => {
-  const change: Change<K, any> = given
-  if (change._tag === "Gap") return change
-  return {
-    ...change,
-    ...("value" in change ? { value: convert(change.key, change.value) } : {}),
-    ...("oldValue" in change ? { oldValue: convert(change.key, change.oldValue) } : {})
-  }
-}
-
 /** The id of the commit that made a change. */
 export const Origin = Schema.Struct({ client: Schema.String, sequence: Schema.Int })
 
