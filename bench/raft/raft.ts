@@ -125,8 +125,7 @@ const pySyncObj = async (load: Load): Promise<Loaded> => {
     const roles = await Promise.all(members.map((member) => member.next<{ readonly isLeader: boolean }>()))
     return measured(
       members.map((member, i) => ({ ...member, ...roles[i]! })),
-      load,
-      false
+      load
     )
   })
 }
