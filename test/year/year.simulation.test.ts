@@ -1,6 +1,6 @@
 /**
- * A year in which nobody looks. In each *round*, processes use new names of every kind, drop some old ones, and share a
- * lock, a queue, a job queue and a workflow. Some are killed at a random call. The time between two rounds is skipped.
+ * A year in which nobody looks. In each period, processes use new names of every kind, drop some old ones, and share a
+ * lock, a queue, a job queue and a workflow. Some are killed at a random call. The time between two periods is skipped.
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
@@ -15,14 +15,14 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { droppedCells, uses } from "./uses.ts"
 import { dayMillis, type Process, World } from "./World.ts"
 
-const rounds = isFullScale ? 730 : 24
-const roundMillis = (365 * dayMillis) / rounds
-const namesPerRound = 6
+const periods = isFullScale ? 730 : 24
+const periodMillis = (365 * dayMillis) / periods
+const namesPerPeriod = 6
 const kinds = Object.keys(uses)
 
-/** After so many rounds, all work is done, and nothing of a name is alive. Elections last longest. */
-const roundsToFinish = 6
-const roundsToExpire = 4 + Math.ceil((60 * dayMillis) / roundMillis)
+/** After so many periods, all work is done, and nothing of a name is alive. Elections last longest. */
+const periodsToFinish = 6
+const periodsToExpire = 4 + Math.ceil((60 * dayMillis) / periodMillis)
 
 /** The cells of sessions, of the shared collections, and of the last workflows. The history of reports has a fixed size. */
 const maxOtherCells = 120
@@ -34,14 +34,14 @@ const maxBytesPerName = 4_000
 const queue = DQueue.make("mails", { value: Schema.Int })
 const jobs = DJobs.make("invoices", { value: Schema.Int, keepCompleted: "1 day" })
 const nightly = Lock.write("/nightly")
-const Order = Workflow.make("Order", { payload: { round: Schema.Int }, idempotencyKey: ({ round }) => `${round}` })
+const Order = Workflow.make("Order", { payload: { period: Schema.Int }, idempotencyKey: ({ period }) => `${period}` })
 
 setFlagsFromString("--expose-gc")
 const collectGarbage: () => void = runInNewContext("gc")
 
 interface Name {
   readonly kind: string
-  readonly round: number
+  readonly period: number
   /** The part of the handle that background work would keep. */
   readonly base: WeakRef<object> | undefined
   fate: "expires" | "to drop" | "dropped"
@@ -50,11 +50,11 @@ interface Name {
 class Year {
   readonly world: World
   readonly names = new Map<string, Name>()
-  /** The round of each piece of work that was accepted, and is not done. */
+  /** The period of each piece of work that was accepted, and is not done. */
   readonly open = new Map<string, number>()
   readonly lasting: Array<Process> = []
   readonly prng: Prng
-  round = 0
+  period = 0
   kills = 0
 
   constructor(seed: number) {
@@ -69,7 +69,7 @@ class Year {
       const index = lasting.length === 0 ? undefined : prng.below(lasting.length)
       const process = index === undefined ? yield* world.start() : lasting[index]!
       if (index !== 0 && prng.chance(0.1)) process.killAfter(prng.below(16))
-      const result = yield* process.run(work(index !== 0 && this.round % 4 === 1 ? process.die : Effect.void))
+      const result = yield* process.run(work(index !== 0 && this.period % 4 === 1 ? process.die : Effect.void))
       if (index === undefined || process.isDead()) yield* process.close
       if (process.isDead()) this.kills++
       if (index !== undefined && process.isDead()) lasting[index] = yield* world.start()
@@ -90,7 +90,7 @@ class Year {
     // A job that a killed process has added stays alive.
     const staysAlive = emptyCells === undefined || (kind === "jobs" && isDone === undefined)
     const fate = staysAlive || (emptyCells !== 0 && this.prng.chance(0.4)) ? "to drop" : "expires"
-    this.names.set(name, { kind, round: this.round, base, fate })
+    this.names.set(name, { kind, period: this.period, base, fate })
   })
 
   readonly dropOldNames = Effect.gen({ self: this }, function* () {
@@ -100,19 +100,19 @@ class Year {
   })
 
   readonly doSharedWork = Effect.gen({ self: this }, function* () {
-    const { open, round } = this
+    const { open, period } = this
     const ran = yield* this.somewhere((maybeDie) => nightly.withLockIfFree(maybeDie))
-    expect(ran, `the nightly job of round ${round}`).not.toEqual(Option.none())
-    const accept = (what: string) => Effect.map(() => open.set(`${what} ${round}`, round))
+    expect(ran, `the nightly job of period ${period}`).not.toEqual(Option.none())
+    const accept = (what: string) => Effect.map(() => open.set(`${what} ${period}`, period))
     const finish = (what: string, maybeDie: Effect.Effect<void>) => (n: number) =>
       Effect.map(Effect.delay(maybeDie, 50), () => void open.delete(`${what} ${n}`))
     const briefly = Effect.timeoutOption("1 second")
-    yield* this.somewhere(() => Effect.all([accept("mail")(queue.offer(round)), accept("job")(jobs.add(round))]))
+    yield* this.somewhere(() => Effect.all([accept("mail")(queue.offer(period)), accept("job")(jobs.add(period))]))
     yield* this.somewhere((maybeDie) => briefly(Effect.forever(queue.process(finish("mail", maybeDie)))))
     yield* this.somewhere((maybeDie) => briefly(jobs.worker(finish("job", maybeDie), { grace: 0 })))
     yield* this.somewhere((maybeDie) => {
-      const orders = Order.toLayer((order) => finish("order", maybeDie)(order.round))
-      return accept("order")(Order.execute({ round }, { discard: true })).pipe(
+      const orders = Order.toLayer((order) => finish("order", maybeDie)(order.period))
+      return accept("order")(Order.execute({ period }, { discard: true })).pipe(
         Effect.andThen(Effect.sleep("1 second")),
         Effect.provide(Layer.provideMerge(orders, WeftWorkflow.layer({ keep: "2 days", grace: 0 })))
       )
@@ -121,18 +121,18 @@ class Year {
 
   /** Returns the sizes of the store and of the heap. */
   check() {
-    const { lasting, names, round, world } = this
+    const { lasting, names, period, world } = this
     collectGarbage()
     const heapBytes = process.memoryUsage().heapUsed
     const cells = world.cells()
     const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
     const byName = Map.groupBy(cells, ownerOf)
     const inHeap: Array<string> = []
-    for (const [name, { base, fate, kind, round: since }] of names) {
+    for (const [name, { base, fate, kind, period: since }] of names) {
       // A chore lets go of its handle long before it is due, unless the kind has indexes.
-      const roundsInHeap = ["indexed", "tuples"].includes(kind) ? roundsToExpire : 2
-      if (round - since >= roundsInHeap && base?.deref() !== undefined) inHeap.push(name)
-      if (round - since < roundsToExpire) continue
+      const periodsInHeap = ["indexed", "tuples"].includes(kind) ? periodsToExpire : 2
+      if (period - since >= periodsInHeap && base?.deref() !== undefined) inHeap.push(name)
+      if (period - since < periodsToExpire) continue
       // A session keeps one cell for each job queue in which it has worked.
       const left = (byName.get(name) ?? []).filter(
         (cell) => !(lasting.length > 0 && kind === "jobs" && cell.includes('"session"'))
@@ -144,10 +144,10 @@ class Year {
     expect(byName.get("other")!.length, byName.get("other")!.join("\n")).toBeLessThan(maxOtherCells)
     expect(byName.get("reports")?.length ?? 0).toBeLessThan(maxReportCells)
     // Topics live longest, for a week.
-    const livingNames = namesPerRound * Math.ceil((7 * dayMillis) / roundMillis)
+    const livingNames = namesPerPeriod * Math.ceil((7 * dayMillis) / periodMillis)
     for (const { engine } of lasting) expect(engine.dueWork.size).toBeLessThanOrEqual(livingNames + 3)
     return {
-      round,
+      period,
       names: names.size,
       kills: this.kills,
       cells: cells.length,
@@ -159,17 +159,17 @@ class Year {
     return Effect.gen({ self: this }, function* () {
       const sizes = []
       this.lasting.push(...(yield* Effect.replicateEffect(this.world.start(), lastingProcesses)))
-      for (this.round = 1; this.round <= rounds; this.round++) {
+      for (this.period = 1; this.period <= periods; this.period++) {
         yield* this.doSharedWork
         yield* this.dropOldNames
-        yield* Effect.replicateEffect(this.useNewName, namesPerRound)
+        yield* Effect.replicateEffect(this.useNewName, namesPerPeriod)
         yield* Effect.sleep("15 seconds")
         expect(
-          [...this.open].filter(([, since]) => this.round - since > roundsToFinish),
+          [...this.open].filter(([, since]) => this.period - since > periodsToFinish),
           "blocked work"
         ).toEqual([])
-        if (this.round % Math.floor(rounds / (isFullScale ? 10 : 2)) === 0) sizes.push(this.check())
-        yield* this.world.skip(roundMillis)
+        if (this.period % Math.floor(periods / (isFullScale ? 10 : 2)) === 0) sizes.push(this.check())
+        yield* this.world.skip(periodMillis)
         yield* Effect.sleep("1 second")
       }
       return sizes
@@ -187,7 +187,7 @@ it.for([
     const year = new Year(chooseSeed())
     const sizes = await year.world.sim.run(Effect.provide(year.play(count), Logger.layer([])))
     console.table(sizes)
-    expect(year.kills).toBeGreaterThan(rounds / 4)
+    expect(year.kills).toBeGreaterThan(periods / 4)
     if (!isFullScale) return
     // The buffers of a lasting process rise and fall by megabytes, so this compares sizes that are far apart.
     const [early, last] = [sizes[1]!, sizes.at(-1)!]

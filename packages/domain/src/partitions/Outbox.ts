@@ -27,7 +27,7 @@ import { type Key, successor } from "../core/keys/Key.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { DJobs } from "../work/jobs/DJobs.ts"
-import { maxRecordBytes, maxTimedJobs } from "../work/jobs/stored/JobCells.ts"
+import { maxMetadataBytes, maxTimedJobs } from "../work/jobs/stored/JobCells.ts"
 import { OutboxCells, sentId } from "../work/jobs/stored/OutboxCells.ts"
 import { refuseDuringRestore } from "../stm/store/restoreMarker.ts"
 import { inSmallSteps } from "../stm/store/StepLimit.ts"
@@ -89,7 +89,7 @@ export class Outbox<A> {
     const { base, cells } = this
     return base.operation("send", (tx) => {
       const job = base.values.encode(tx, value, base.items)
-      checkRoomToGrow(tx, base.items, job, maxRecordBytes)
+      checkRoomToGrow(tx, base.items, job, maxMetadataBytes)
       tx.set(cells.keyOf(sentId(target, tx.nowMillis(), engine.clientId + engine.uniqueNumber().toString(36))), job)
     })
   }

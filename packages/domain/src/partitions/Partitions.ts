@@ -31,7 +31,7 @@ import type { ServicesOf } from "../data/collections/base/Description.ts"
 import { indexOf, type PartitionKey } from "../data/collections/base/Placement.ts"
 import type { DJobs, Run, WorkerOptions } from "../work/jobs/DJobs.ts"
 import type { SharingOptions } from "../work/jobs/worker/runWorker.ts"
-import { SharedSlots } from "../work/jobs/worker/SharedSlots.ts"
+import { SharedPermits } from "../work/jobs/worker/SharedPermits.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
 import { onlyOutside } from "../stm/run/onlyOutside.ts"
@@ -224,7 +224,7 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E, S>(
   const { relay, stores } = partitions
   const outbox = yield* outboxOf(jobs)
   const concurrency = yield* checked(() => wholeNumber("The concurrency of a worker", given?.concurrency ?? 1, 1))
-  const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
+  const options: SharingOptions = { ...given, permits: new SharedPermits(concurrency) }
   const serve = (index: number) =>
     Effect.flatMap(whenOpen(partitions, index), (services) =>
       Effect.provideContext(

@@ -12,7 +12,7 @@ import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { rowOf } from "../../work/jobs/inbox/rows.ts"
 import { JobCells, marker, withoutRun } from "../../work/jobs/stored/JobCells.ts"
-import type { JobRecord } from "../../work/jobs/stored/JobValue.ts"
+import type { JobMetadata } from "../../work/jobs/stored/JobValue.ts"
 import { controlsKey } from "../../work/jobs/stored/limits/controls.ts"
 import * as Gates from "../../work/jobs/stored/limits/gates.ts"
 import { groupOf } from "../../work/jobs/stored/newJob.ts"
@@ -35,9 +35,9 @@ const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, 
 const flag = Schema.optionalKey(Schema.Literal(true))
 
 /**
- * The fields of a `JobRecord`, in the order in which a line has them. The fields about a current run are not exported.
+ * The fields of a `JobMetadata`, in the order in which a line has them. The fields about a current run are not exported.
  */
-const record = {
+const metadata = {
   name: Schema.optionalKey(Schema.String),
   serial: optionalCount,
   lastSerial: optionalCount,
@@ -76,14 +76,14 @@ const record = {
   hasNext: flag,
   follows: Schema.optionalKey(Schema.Struct({ isDelayed: flag, isDebounced: flag })),
   group: Schema.optionalKey(Group),
-  slot: optionalCount,
+  permit: optionalCount,
   position: optionalCount,
   isHeld: flag,
   since: optionalMillis,
   children: optionalCount,
   parents: links,
   told: links
-} satisfies Record<Exclude<keyof JobRecord, OtherFields>, Schema.Constraint>
+} satisfies Record<Exclude<keyof JobMetadata, OtherFields>, Schema.Constraint>
 
 type OtherFields = "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
 
@@ -94,14 +94,14 @@ const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])
 
 /**
- * Returns the record of an active job as it is exported: without its current run. If the job was cancelled during that
+ * Returns the metadata of an active job as it is exported: without its current run. If the job was cancelled during that
  * run, it is exported as delayed and due. The scheduler of the importing store then ends it, and tells its group and
  * its parents. The import can't do that itself, because their lines may come later.
  */
-const afterRun = (active: JobRecord): JobRecord => {
-  const { postponed, ...record } = withoutRun(active)
-  if (record.cancel !== undefined) return { ...record, state: "delayed" }
-  return postponed === undefined ? { ...record, state: "waiting" } : { ...record, state: "delayed", ready: postponed }
+const afterRun = (active: JobMetadata): JobMetadata => {
+  const { postponed, ...metadata } = withoutRun(active)
+  if (metadata.cancel !== undefined) return { ...metadata, state: "delayed" }
+  return postponed === undefined ? { ...metadata, state: "waiting" } : { ...metadata, state: "delayed", ready: postponed }
 }
 
 /**
@@ -109,11 +109,11 @@ const afterRun = (active: JobRecord): JobRecord => {
  * job that was active is exported as waiting, although its gate may be closed. So a waiting job of such a group is
  * imported as delayed and due. The scheduler then checks the gate before the job may run.
  */
-const behindGate = (tx: TxView, { groups }: JobCells, record: JobRecord): JobRecord => {
-  const { group, state } = record
-  if (state !== "waiting" || group === undefined) return record
+const behindGate = (tx: TxView, { groups }: JobCells, metadata: JobMetadata): JobMetadata => {
+  const { group, state } = metadata
+  if (state !== "waiting" || group === undefined) return metadata
   const isGated = group.rateLimit !== undefined || tx.get(groups.gateKey(group.key)) !== undefined
-  return isGated ? { ...record, state: "delayed" } : record
+  return isGated ? { ...metadata, state: "delayed" } : metadata
 }
 
 /**
@@ -129,14 +129,14 @@ const isJsonObject = (text: string): boolean =>
 /** Returns the Schema of all lines. */
 const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
   Schema.Union([
-    Schema.Struct({ id, state: unfinished, value, ...record }),
-    Schema.Struct({ id, state: finished, value, ...record, finished: Schema.Finite }),
+    Schema.Struct({ id, state: unfinished, value, ...metadata }),
+    Schema.Struct({ id, state: finished, value, ...metadata, finished: Schema.Finite }),
     // A job whose value has a line of its own.
-    Schema.Struct({ id, state: unfinished, valueBytes, ...record }),
-    Schema.Struct({ id, state: finished, valueBytes, ...record, finished: Schema.Finite }),
+    Schema.Struct({ id, state: unfinished, valueBytes, ...metadata }),
+    Schema.Struct({ id, state: finished, valueBytes, ...metadata, finished: Schema.Finite }),
     Schema.Struct({ valueOfJob: id, serial: Schema.Int, value }),
     // The job is gone, but its id is still taken, or its result is kept.
-    Schema.Struct({ id, state: Schema.Literal("used"), ended: finished, ...record, finished: optionalMillis }),
+    Schema.Struct({ id, state: Schema.Literal("used"), ended: finished, ...metadata, finished: optionalMillis }),
     // A child of the job with this id.
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
     // A failure of the job with this id.
@@ -208,8 +208,8 @@ const lineAt = (
     const [id, index] = decode(key.slice(cells.failures.prefix.length))
     return { id, index, failed: withoutUndefined(jsonOf(stored)) }
   }
-  const { id, record, value } = cells.jobAt({ key, value: stored })
-  const { state, ...rest } = record.state === "active" ? afterRun(record) : record
+  const { id, metadata, value } = cells.jobAt({ key, value: stored })
+  const { state, ...rest } = metadata.state === "active" ? afterRun(metadata) : metadata
   return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
 }
 
@@ -292,9 +292,9 @@ export const jobLayout = (base: Collection<any>): Layout => {
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
-      const record = behindGate(tx, cells, line as JobRecord)
-      const before = record.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
-      cells.replace(tx, before, { id, value, record })
+      const metadata = behindGate(tx, cells, line as JobMetadata)
+      const before = metadata.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
+      cells.replace(tx, before, { id, value, metadata })
     }
   }
 }

@@ -16,7 +16,7 @@ import { toCounter } from "../../core/values/Value.ts"
 import { estimateAge, estimateCounts } from "../../work/jobs/inbox/estimate.ts"
 import { JobCells } from "../../work/jobs/stored/JobCells.ts"
 import { keysAfter } from "../../work/jobs/stored/JobKeys.ts"
-import type { JobRecord } from "../../work/jobs/stored/JobValue.ts"
+import type { JobMetadata } from "../../work/jobs/stored/JobValue.ts"
 import { controlsKey, controlsOf } from "../../work/jobs/stored/limits/controls.ts"
 import { OutboxCells, type SentJob } from "../../work/jobs/stored/OutboxCells.ts"
 import type { StoredFailure } from "../../work/jobs/stored/outputs/FailureLog.ts"
@@ -77,7 +77,7 @@ export const summary = (queue: string) => {
 
 export interface Job {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
 }
 
 /** The jobs in which `weft problems` looks for problems. Only `active` is complete. */
@@ -99,10 +99,10 @@ export interface Sample {
 }
 
 /**
- * The most jobs of each list in a sample, and the most *slots* that it reads. A slot is a cell that a group has for
+ * The most jobs of each list in a sample, and the most permits that it reads. A permit is a cell that a group has for
  * each job that it lets run.
  */
-const sampled = { jobs: 50, slots: 2_048 }
+const sampled = { jobs: 50, permits: 2_048 }
 
 /**
  * Returns a sample of a queue's jobs. Costs one round trip, and two more for a queue with schedules or failing jobs.
@@ -121,7 +121,7 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       dead: last(cells.lists.dead),
       failing: last(cells.failing),
       schedules: first(cells.schedules),
-      slots: first(cells.groups.slots, sampled.slots),
+      permits: first(cells.groups.permits, sampled.permits),
       sent: outbox.first()
     }
     tx.prefetch([], Object.values(ranges))
@@ -137,8 +137,8 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       missing.map((id) => [cells, id])
     )
     const byId = (id: string) => delayed.get(id) ?? cells.getJob(tx, id, false) ?? []
-    const slots = tx.peek(ranges.slots).map((item) => cells.groups.slotAt(item))
-    const paused = slots.filter(({ heldSince, place }) => heldSince !== undefined && place[0] === "blocked")
+    const permits = tx.peek(ranges.permits).map((item) => cells.groups.permitAt(item))
+    const paused = permits.filter(({ heldSince, place }) => heldSince !== undefined && place[0] === "blocked")
     return {
       active: jobsIn(ranges.active),
       next: jobsIn(ranges.waiting)[0],
@@ -152,9 +152,9 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
   })
 
 /** Returns the name of the process in which a job has last failed. */
-export const failedIn = (queue: string, { id, record }: Job): Effect.Effect<string | undefined, StoreError, Store> =>
+export const failedIn = (queue: string, { id, metadata }: Job): Effect.Effect<string | undefined, StoreError, Store> =>
   Operation.make(Store, "inspect.failure", (tx) => {
-    const cell = tx.get(new JobCells(queue).failures.keyOf(id, record.logged ?? 0))
+    const cell = tx.get(new JobCells(queue).failures.keyOf(id, metadata.logged ?? 0))
     // The cast is right, because only `FailureLog` writes these cells.
     return cell && (jsonOf(cell) as StoredFailure).worker
   })

@@ -11,7 +11,7 @@ import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
-import { maxRecordBytes } from "../../work/jobs/stored/JobCells.ts"
+import { maxMetadataBytes } from "../../work/jobs/stored/JobCells.ts"
 import { reservedKeyBytes } from "../../work/jobs/stored/newJob.ts"
 import { isInMemory } from "../../stm/store/moves/Forwarding.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
@@ -54,7 +54,7 @@ const poll = Effect.fnUntraced(function* <A>(read: Effect.Effect<A, StoreError>,
 })
 
 /** The most room that a collection leaves below a limit when it adds an item, in bytes. */
-const reservedBytes = { keyBytes: reservedKeyBytes, valueBytes: maxRecordBytes }
+const reservedBytes = { keyBytes: reservedKeyBytes, valueBytes: maxMetadataBytes }
 
 /**
  * Returns a check that cells fit into the target. The key and the value of an item grow when a worker takes it. If they

@@ -5,7 +5,7 @@
  * key, the vendor would answer with the cancelled booking.
  *
  * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
- * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts a number, the *round* of the step, before the hashed
+ * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts a number, the generation of the step, before the hashed
  * text.
  */
 import type { WebCrypto } from "effect/crypto/WebCrypto"
@@ -28,10 +28,10 @@ const withMember = <A extends object, K extends keyof A>(self: A, name: K, membe
 export const withDigest = (crypto: Crypto, digest: Crypto["subtle"]["digest"]): Crypto =>
   withMember(crypto, "subtle", withMember(crypto.subtle, "digest", digest))
 
-/** `roundOf` gets the name of a key, perhaps after its attempt and a dash. Round 0 has the keys of Effect. */
-export const withRounds = (crypto: Crypto, executionId: string, roundOf: (name: string) => number): Crypto =>
+/** `generationOf` gets the name of a key, perhaps after its attempt and a dash. Generation 0 has the keys of Effect. */
+export const withGenerations = (crypto: Crypto, executionId: string, generationOf: (name: string) => number): Crypto =>
   withDigest(crypto, (algorithm, data) => {
     const text = data instanceof Uint8Array ? new TextDecoder().decode(data) : ""
-    const round = text.startsWith(`${executionId}-`) ? roundOf(text.slice(executionId.length + 1)) : 0
-    return crypto.subtle.digest(algorithm, round > 0 ? new TextEncoder().encode(`${round}:${text}`) : data)
+    const generation = text.startsWith(`${executionId}-`) ? generationOf(text.slice(executionId.length + 1)) : 0
+    return crypto.subtle.digest(algorithm, generation > 0 ? new TextEncoder().encode(`${generation}:${text}`) : data)
   })

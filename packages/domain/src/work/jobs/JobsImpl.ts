@@ -208,7 +208,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           this.#maintenance.during(() => leases.take(id)),
           Option.map((job) => ({
             ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
-            scheduledMillis: job.record.scheduled,
+            scheduledMillis: job.metadata.scheduled,
             ...observedOf(job)
           }))
         ),
@@ -323,7 +323,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       // Checking the inbox costs a round trip here. So it is skipped unless this process has relayed a row of this
       // queue.
       if (!isRunning && this.catchUp.inbox.usedIn.has(tx.store)) this.#catchUpBeforeEnd(tx, job)
-      if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.record ?? job.record)) return false
+      if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.metadata ?? job.metadata)) return false
       return this.#completeIn(tx, [{ job, result }]).length === 0
     })
   }
@@ -360,13 +360,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     }
     return Effect.gen({ self: this }, function* () {
       const now = yield* this.#base.now
-      const { failures = 0, firstFailed = now } = job.record
-      const isLast = isLastAttempt(job.record)
-      const which = { id: job.id, name: job.record.name, value: job.value, run: job.key }
+      const { failures = 0, firstFailed = now } = job.metadata
+      const isLast = isLastAttempt(job.metadata)
+      const which = { id: job.id, name: job.metadata.name, value: job.value, run: job.key }
       const failed = { ...which, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
-      const triedBy = UnreadableWork.is(failed.error) ? withTry(job.record) : undefined
+      const triedBy = UnreadableWork.is(failed.error) ? withTry(job.metadata) : undefined
       let [isFailure, isDead] = [false, false]
       const isOurs = yield* this.#base.operation("failed", (tx) => {
         this.#catchUpBeforeEnd(tx, job)
@@ -375,7 +375,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         // After a new epoch, as after a move, the handler's calls fail through no fault of the job. So this counts as
         // no attempt, and the session's cleanup requeues the job.
         if (stored === undefined || job.session.isOutdated()) return false
-        isFailure = !isDecided(stored.record)
+        isFailure = !isDecided(stored.metadata)
         isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff, triedBy)
         return true
       })
@@ -390,7 +390,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && isDead && !Predicate.hasProperty(failed.error, HasAdvice)) {
         yield* Effect.logWarning(
-          `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
+          `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.metadata)}. \`retry\` starts it again. ${reason.message}`
         )
       }
       return isOurs
@@ -427,9 +427,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
   ) => {
-    const slots = options?.slots
+    const permits = options?.permits
     const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
-    const work = this.#work(slots === undefined ? run : (job) => slots.run(Effect.suspend(() => run(job))), options)
+    const work = this.#work(permits === undefined ? run : (job) => permits.run(Effect.suspend(() => run(job))), options)
     return Effect.andThen(this.#onlyOutside, work)
   }
 
@@ -446,11 +446,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         )
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
-      // A worker has only one round in flight. So if several handler calls may run at once, two workers feed them, each
-      // with half of the capacity. The store then commits the round of one while this process runs the jobs of the
+      // A worker has only one dispatch in flight. So if several handler calls may run at once, two workers feed them, each
+      // with half of the capacity. The store then commits the dispatch of one while this process runs the jobs of the
       // other.
-      const { limits, slots } = batches
-      const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
+      const { limits, permits } = batches
+      const work = this.#work(run, { ...options, permits, concurrency: limits.size * Math.ceil(limits.calls / 2) })
       return limits.calls === 1 ? work : Effect.raceFirst(work, work)
     })
 
@@ -474,7 +474,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
             cells: this.#cells,
             limits: this.#limits,
             handlers: this.#handlers,
-            slots: options?.slots,
+            permits: options?.permits,
             handler,
             open: (tx, entries, session) => this.#taker.open(tx, entries, session),
             complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
@@ -580,8 +580,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.#base.operation("cancel", (tx) => {
       const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
-      if (job === undefined || isDone(job.record)) return deleteRowsAt(tx, this.name, id, rows)
-      if (job.record.schedule !== undefined)
+      if (job === undefined || isDone(job.metadata)) return deleteRowsAt(tx, this.name, id, rows)
+      if (job.metadata.schedule !== undefined)
         throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
       this.#cells.cancel(tx, job)
       sweepLater(tx, this.#base.store, this.name)
@@ -597,15 +597,15 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         return deleteRowsAt(tx, this.name, id, rows) || (isSentId(id) && new OutboxCells(this.name).remove(tx, id))
       noteValueRemoval(this.#queue, tx, id)
       this.#cells.remove(tx, job)
-      // A `used` record is no job any more. It only keeps an id taken, or a result stored.
-      return deleteRowsAt(tx, this.name, id, rows) || job.record.state !== "used"
+      // A `used` entry is no job any more. It only keeps an id taken, or a result stored.
+      return deleteRowsAt(tx, this.name, id, rows) || job.metadata.state !== "used"
     })
 
   readonly retry = (id: string) =>
     this.#base.operation("retry", (tx) => {
       const job = findAddedJob(this.#queue, tx, id)
       if (job === undefined) return false
-      const { cancel, postponed, state } = job.record
+      const { cancel, postponed, state } = job.metadata
       const isPutOff = postponed !== undefined && cancel === undefined
       if (!isPutOff && !["delayed", "completed", "dead", "cancelled"].includes(state)) return false
       this.#cells.restart(tx, job)

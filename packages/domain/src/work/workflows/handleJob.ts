@@ -17,7 +17,7 @@ import * as Option from "effect/Option"
 import { InMemoryThreshold } from "effect/workflow/DurableClock"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
-import { withRounds } from "../../stm/interop/idempotencyKeys.ts"
+import { withGenerations } from "../../stm/interop/idempotencyKeys.ts"
 import { UnreadableWork } from "../jobs/worker/SetAsideJobs.ts"
 import { WorkerStopping } from "../jobs/worker/runWorker.ts"
 import { Store } from "../../stm/store/Store.ts"
@@ -178,14 +178,14 @@ const suspend = Effect.fnUntraced(function* (
 })
 
 /**
- * Returns the *round* of an idempotency key: a number that becomes part of the key. It grows when a parent starts a
- * child again, so that the steps that were undone get new keys (`reopen.ts`). Other steps keep their old round.
+ * Returns the generation of an idempotency key: a number that becomes part of the key. It grows when a parent starts a
+ * child again, so that the steps that were undone get new keys (`reopen.ts`). Other steps keep their old generation.
  *
  * So this function must find the step that a key belongs to. Inside a step, it is that step. Code outside a step may
  * compute the key of a step by its name, and a compensation may compute the key of the step that it undoes. Both must
- * get the same key as the step itself. If no step is found, the execution's current round applies.
+ * get the same key as the step itself. If no step is found, the execution's current generation applies.
  */
-const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
+const generationOf = ({ journal, state }: WorkflowRun, key: string): number => {
   // The key of a queued item must never change, because Effect names the item's signal after it.
   if (key.startsWith(prefixes.item)) return 0
   const step = Fiber.getCurrent()?.getRef(CurrentStep)
@@ -194,7 +194,7 @@ const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
     ...(step && state._tag !== "finalizing" ? [] : [key, key.replace(/^\d+-/, "")]),
     ...(label ? [choiceOf(label)] : [])
   ]
-  return (names.map((name) => journal.get("round", labelOf("step", name))).find(Boolean) ?? journal.get("round")!).value
+  return (names.map((name) => journal.get("generation", labelOf("step", name))).find(Boolean) ?? journal.get("generation")!).value
 }
 
 const refusal = (holds: string | undefined): string =>
@@ -218,7 +218,7 @@ const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Cont
     Context.add(InWorkflow, (holds) => run.refuse(refusal(holds))),
     Context.add(
       WebCrypto,
-      run.journal.has("round") ? withRounds(crypto, run.ref[1], (key) => roundOf(run, key)) : crypto
+      run.journal.has("generation") ? withGenerations(crypto, run.ref[1], (key) => generationOf(run, key)) : crypto
     ),
     Context.add(TakeOverItem, (item) => takeOverItem(run, item))
   )

@@ -1,11 +1,11 @@
 /** The bytes of stored jobs. Other processes read them, so the format must not change. */
 import { Buffer } from "node:buffer"
 import { describe, expect, it } from "vitest"
-import { type JobContent, decodeJob, type JobRecord, encodeJob } from "../../../src/work/jobs/stored/JobValue.ts"
+import { type JobContent, decodeJob, type JobMetadata, encodeJob } from "../../../src/work/jobs/stored/JobValue.ts"
 import { Value } from "../../../src/core/values/Value.ts"
 import { encodeString } from "../../../src/core/values/ValueCodec.ts"
 
-const record: JobRecord = { state: "waiting", priority: 0, added: 5, ready: 5.5 }
+const metadata: JobMetadata = { state: "waiting", priority: 0, added: 5, ready: 5.5 }
 const value = new Value(encodeString("hi", 258))
 
 const again = (content: JobContent): JobContent => {
@@ -17,17 +17,17 @@ const again = (content: JobContent): JobContent => {
 
 describe("a stored job", () => {
   it("has these bytes", () => {
-    const text = Buffer.from(encodeJob({ record, value }).bytes).toString("latin1")
-    expect(text).toBe(`\x08\x01\x02\0\0\0\x36${JSON.stringify(record)}\x03\x01\x02hi`)
+    const text = Buffer.from(encodeJob({ metadata, value }).bytes).toString("latin1")
+    expect(text).toBe(`\x08\x01\x02\0\0\0\x36${JSON.stringify(metadata)}\x03\x01\x02hi`)
   })
 
   it("comes back from its bytes", () => {
     for (const failure of [undefined, "ascii", "Zeichen für ☃ und 𝄞"]) {
-      const read = again({ record: { ...record, failure }, value })
-      expect(read.record).toEqual(JSON.parse(JSON.stringify({ ...record, failure })))
+      const read = again({ metadata: { ...metadata, failure }, value })
+      expect(read.metadata).toEqual(JSON.parse(JSON.stringify({ ...metadata, failure })))
       expect([...read.value!.bytes]).toEqual([...value.bytes])
     }
-    expect(again({ record, value: undefined })).toEqual({ record, value: undefined })
+    expect(again({ metadata, value: undefined })).toEqual({ metadata, value: undefined })
   })
 
   it("is not read from other bytes", () => {

@@ -21,7 +21,7 @@ it("forged parents don't tell which jobs of another queue wait", () =>
       const parents = Array.from({ length: 64 }, () => ({ queue: others.name, id, index: 0 }))
       yield* Operation.make(Store, "forge", (tx) => {
         const job = cells.getJob(tx, id)!
-        cells.replace(tx, job, { ...job, record: { ...job.record, parents } })
+        cells.replace(tx, job, { ...job, metadata: { ...job.metadata, parents } })
       })
       yield* mine.add(0, { children: [mine.ref(id)] })
       expect(Option.getOrThrow(yield* mine.get(id)).parents).toMatchObject([{ queue: "mine" }])

@@ -11,7 +11,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { DJobs, Store, Tx } from "../../../src/index.ts"
-import type { JobRecord } from "../../../src/work/jobs/stored/JobValue.ts"
+import type { JobMetadata } from "../../../src/work/jobs/stored/JobValue.ts"
 import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
 import * as Operation from "../../../src/stm/run/Operation.ts"
 
@@ -20,16 +20,16 @@ const cells = new JobStates("jobs")
 const group = { key: "g", concurrency: 2, rateLimit: { max: 5, per: 100 } }
 
 type Name = Exclude<keyof DJobs.AddOptions, "id" | "onDuplicate">
-type Row = readonly [given: unknown, isHonoured: (record: JobRecord, options: DJobs.AddOptions) => boolean]
+type Row = readonly [given: unknown, isHonoured: (metadata: JobMetadata, options: DJobs.AddOptions) => boolean]
 
-const startsAt = (millis: number) => (record: JobRecord, options: DJobs.AddOptions) =>
-  Math.floor(record.ready) === (options.maxWait === undefined ? millis : 2_000) &&
-  (record.state === "delayed" || record.follows?.isDelayed === true)
+const startsAt = (millis: number) => (metadata: JobMetadata, options: DJobs.AddOptions) =>
+  Math.floor(metadata.ready) === (options.maxWait === undefined ? millis : 2_000) &&
+  (metadata.state === "delayed" || metadata.follows?.isDelayed === true)
 
 const rows: Record<Name, Row> = {
   name: ["post", ({ name }) => name === "post"],
   priority: [3, ({ priority }) => priority === 3],
-  group: [group, (record) => record.group?.concurrency === 2 && record.group.rateLimit?.max === 5],
+  group: [group, (metadata) => metadata.group?.concurrency === 2 && metadata.group.rateLimit?.max === 5],
   timeout: [40, ({ timeout }) => timeout === 40],
   maxAttempts: [4, ({ maxAttempts }) => maxAttempts === 4],
   startWithin: [50, ({ ready, startBy }) => startBy === Math.floor(ready) + 50],
@@ -62,7 +62,7 @@ const situations: Record<string, (step: Step) => Step> = {
   completed: (step) => Effect.andThen(inRun(Effect.void), step)
 }
 
-const newest = Operation.make(Store, "newest", (tx) => (cells.nextWithId(tx, "a") ?? cells.getJob(tx, "a"))!.record)
+const newest = Operation.make(Store, "newest", (tx) => (cells.nextWithId(tx, "a") ?? cells.getJob(tx, "a"))!.metadata)
 
 const names = Object.keys(rows) as ReadonlyArray<Name>
 const pairs = names.flatMap((a, i) => names.slice(i).map((b) => [a, b]))
@@ -74,8 +74,8 @@ const ignoredOf = Effect.fnUntraced(function* (options: DJobs.AddOptions, isFoll
   const { outcome } = added.success
   if (outcome === "kept") return undefined
   const keepsTime = options.onDuplicate === "replace" && (outcome === "replaced" || isFollowed)
-  const record = yield* newest
-  return names.filter((name) => name in options && !(name === "delay" && keepsTime) && !rows[name][1](record, options))
+  const metadata = yield* newest
+  return names.filter((name) => name in options && !(name === "delay" && keepsTime) && !rows[name][1](metadata, options))
 })
 
 it.each(Object.keys(situations))("no option of a pair is ignored if the id is %s", async (situation) => {

@@ -79,7 +79,7 @@ for (const [what, [part, message]] of Object.entries(mistakes))
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-law("a loop that is mended as its error says charges no round twice", function* ({ log, note }) {
+law("a loop that is mended as its error says charges no iteration twice", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"
   const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
   yield* Effect.all([it.work, it.start, aWhile])

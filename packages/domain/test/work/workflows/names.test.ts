@@ -9,7 +9,7 @@ import { all, aWhile, beside, law, type Part } from "./laws.ts"
 
 const inRace = (wait: Part, i: number) =>
   DurableDeferred.raceAll({
-    name: `round ${i}`,
+    name: `iteration ${i}`,
     success: Schema.Any,
     error: Schema.Any,
     effects: [wait, sleep(`limit ${i}`, 60_000)]
@@ -32,9 +32,9 @@ for (const [where, place] of Object.entries(places)) {
   for (const suspends of [false, true])
     law(`a loop gets a signal once in ${where}${suspends ? ", also after a replay" : ""}`, function* ({ does, log }) {
       let nameOf = (_: number) => "payment"
-      const round = (i: number) =>
+      const iteration = (i: number) =>
         all(place(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
-      const it = yield* scenario(() => all(round(0), round(1)))
+      const it = yield* scenario(() => all(iteration(0), iteration(1)))
       yield* Effect.all([it.work, it.start, it.send("payment"), aWhile, it.resume, aWhile])
       assert.match((yield* it.job)!.failure!, /received the signal "payment" already.*add the index/)
       nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
@@ -52,8 +52,8 @@ for (const [where, place] of Object.entries(places)) {
 }
 
 law("a loop may wait for one signal until it has come", function* ({ log, note }) {
-  const round = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
-  const it = yield* scenario(() => all(...[0, 1].map((i) => Effect.tap(round(i), (end) => step(`${i}`, note(end))))))
+  const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
+  const it = yield* scenario(() => all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end))))))
   yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), it.result])
   assert.deepStrictEqual(log, ["day", "cancel"])
 })

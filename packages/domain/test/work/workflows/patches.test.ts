@@ -12,12 +12,12 @@ import { all, aWhile, beside, law, type Part } from "./laws.ts"
 const added = (log: Array<string>, name: string, before: Next): Part =>
   Effect.when(logged(log, name), patched(name, { before }))
 
-const rounds = (round: (i: number) => Part) => Effect.forEach([1, 2, 3], round, { discard: true })
+const iterations = (iteration: (i: number) => Part) => Effect.forEach([1, 2, 3], iteration, { discard: true })
 
 const open = DSet.make("open", { value: Schema.Int })
 const schemas = { success: Schema.String, error: Schema.Never }
 
-/** Each of these waits for 10 seconds, or until the test opens its round. */
+/** Each of these waits for 10 seconds, or until the test opens its iteration. */
 const successors: Record<string, readonly [keyof Next, (name: string, i: number) => Part]> = {
   "a sleep": ["sleep", (name) => sleep(name, 10_000)],
   "a signal": ["signal", (name) => signal(name)],
@@ -27,10 +27,10 @@ const successors: Record<string, readonly [keyof Next, (name: string, i: number)
 }
 
 for (const [what, [kind, wait]] of Object.entries(successors))
-  law(`a step that is added to a loop before ${what} runs only in later rounds`, function* ({ log }) {
+  law(`a step that is added to a loop before ${what} runs only in later iterations`, function* ({ log }) {
     let isNew = false
     const it = yield* scenario(() =>
-      rounds((i) => all(isNew ? added(log, `mail ${i}`, { [kind]: `next ${i}` }) : Effect.void, wait(`next ${i}`, i)))
+      iterations((i) => all(isNew ? added(log, `mail ${i}`, { [kind]: `next ${i}` }) : Effect.void, wait(`next ${i}`, i)))
     )
     const pass = (i: number) => all(it.send(`next ${i}`), open.add(i), Effect.sleep(8_000))
     const { stop } = yield* it.work
@@ -69,7 +69,7 @@ law("a name may end like that of a compensation's step", function* ({ log }) {
   let isNew = false
   const names = ["", "wait (for Ada)", "wait (for step 2)", "wait (for Bob)"]
   const it = yield* scenario(() =>
-    rounds((i) => all(isNew ? added(log, `mail ${i}`, { sleep: names[i] }) : Effect.void, sleep(names[i]!, 10_000)))
+    iterations((i) => all(isNew ? added(log, `mail ${i}`, { sleep: names[i] }) : Effect.void, sleep(names[i]!, 10_000)))
   )
   yield* Effect.all([it.work, it.start, Effect.sleep(15_000)])
   isNew = true
@@ -88,7 +88,7 @@ for (const sees of ["both", "only the second"] as const)
   for (const place of ["before", "after"] as const)
     law(`an execution that sees ${sees} of two deploys skips a step ${place} the first one`, function* ({ log }) {
       let middle = (_: number): Part => Effect.void
-      const it = yield* scenario(() => rounds((i) => all(middle(i), signal(`go ${i}`))))
+      const it = yield* scenario(() => iterations((i) => all(middle(i), signal(`go ${i}`))))
       yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
       const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))
       if (sees === "both") yield* Effect.all([it.resume, aWhile])
@@ -103,7 +103,7 @@ for (const sees of ["both", "only the second"] as const)
 for (const sees of [true, false])
   law(`a second step names only the first, which the execution has ${sees ? "seen" : "missed"}`, function* ({ log }) {
     let middle = (_: number): Part => Effect.void
-    const it = yield* scenario(() => rounds((i) => all(middle(i), signal(`go ${i}`))))
+    const it = yield* scenario(() => iterations((i) => all(middle(i), signal(`go ${i}`))))
     yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
     const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))
     if (sees) yield* Effect.all([it.resume, aWhile])
@@ -121,7 +121,7 @@ for (const [advice, before] of [
   ["Name a step, a sleep or a wait", () => ({})]
 ] as const)
   law(`a wrong call is refused: ${advice}`, function* () {
-    const it = yield* scenario(() => rounds((i) => patched("mail", { before: before(i) })))
+    const it = yield* scenario(() => iterations((i) => patched("mail", { before: before(i) })))
     yield* Effect.all([it.work, it.start, aWhile])
     assert.include((yield* it.job)!.failure, advice)
   })

@@ -9,7 +9,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { hasInbox } from "../inbox/rows.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import * as Groups from "../stored/limits/groups.ts"
 import { groupOf, invalidJobInput, newJob, type NewJobOptions, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
 import * as Flows from "../stored/states/flows.ts"
@@ -50,28 +50,28 @@ const checkIdOptions = (options: NewJobOptions): void => {
 }
 
 /**
- * Returns the record of a job that replaces another, or follows `before`, and whether it `moves` to its own time. Only
+ * Returns the metadata of a job that replaces another, or follows `before`, and whether it `moves` to its own time. Only
  * `at` names a new time. A `delay` counts if the job replaces none.
  */
 const replacing = (
-  record: JobRecord,
+  metadata: JobMetadata,
   hasAt: boolean,
-  before: JobRecord,
-  next: JobRecord | undefined,
+  before: JobMetadata,
+  next: JobMetadata | undefined,
   follows: boolean
 ) => {
   // A job that is due stays where it is if its new time has come, too.
-  if (hasAt) return { record, moves: !follows && (record.state === "delayed" || !isDue(before)) }
-  if (follows && next === undefined) return { record, moves: false }
+  if (hasAt) return { metadata, moves: !follows && (metadata.state === "delayed" || !isDue(before)) }
+  if (follows && next === undefined) return { metadata, moves: false }
   // The id names the next job, if there is one. So the time to keep is that job's.
   if (next !== undefined && !isDue(next)) {
-    const kept: JobRecord = { ...withTime(record, next.ready), state: "delayed", delayedAt: next.delayedAt }
-    return { record: kept, moves: !follows }
+    const kept: JobMetadata = { ...withTime(metadata, next.ready), state: "delayed", delayedAt: next.delayedAt }
+    return { metadata: kept, moves: !follows }
   }
   // The deadline must count neither from a `delay` that is not used, nor from before the new value was added.
-  const ready = Math.max(record.added, before.ready)
-  const kept: JobRecord = { ...withTime(record, ready), state: "waiting", delayedAt: undefined }
-  return { record: kept, moves: false }
+  const ready = Math.max(metadata.added, before.ready)
+  const kept: JobMetadata = { ...withTime(metadata, ready), state: "waiting", delayedAt: undefined }
+  return { metadata: kept, moves: false }
 }
 
 /**
@@ -86,9 +86,9 @@ const addDuplicate = (
   { at, onDuplicate = "keep" }: AddOptions,
   children: Flows.Children | undefined
 ): Added["outcome"] => {
-  const { cancel, hasNext, state } = before.record
+  const { cancel, hasNext, state } = before.metadata
   const next = cells.nextOf(tx, before)
-  if ((next?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
+  if ((next?.metadata.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
   // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
   // not finish. The new job must follow it. The same holds with `keep` if a next job exists already. That job's value
   // is older than the new value, and must not be the last to run.
@@ -101,55 +101,55 @@ const addDuplicate = (
       : "is not done, and a job with children cannot replace"
     throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
   }
-  const replaced = (follows ? next : (next ?? before))?.record
+  const replaced = (follows ? next : (next ?? before))?.metadata
   // A debounce normally moves the job to its new time. But a job whose `maxWait` is over may be waiting for a worker
   // already. Each further value would send it to the back again, so such a job keeps its position.
-  const isOverdue = next === undefined && isDue(before.record) && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
-  const { moves, record } =
+  const isOverdue = next === undefined && isDue(before.metadata) && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
+  const { moves, metadata } =
     onDuplicate === "debounce"
-      ? { record: debounced(job.record, replaced), moves: !isOverdue }
+      ? { metadata: debounced(job.metadata, replaced), moves: !isOverdue }
       : onDuplicate === "replace"
-        ? replacing(job.record, at !== undefined, before.record, next?.record, follows)
-        : { record: job.record, moves: false }
-  if (follows) cells.putNext(tx, before, { ...job, record }, moves)
-  else cells.update(tx, before, { ...job, record }, moves)
+        ? replacing(job.metadata, at !== undefined, before.metadata, next?.metadata, follows)
+        : { metadata: job.metadata, moves: false }
+  if (follows) cells.putNext(tx, before, { ...job, metadata }, moves)
+  else cells.update(tx, before, { ...job, metadata }, moves)
   return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
 }
 
-/** Throws what `add` would for a bad option, and reads nothing. Returns the record that the job would get. */
-export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOptions): JobRecord => {
-  const { id, record } = newJob(tx, options)
+/** Throws what `add` would for a bad option, and reads nothing. Returns the metadata that the job would get. */
+export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOptions): JobMetadata => {
+  const { id, metadata } = newJob(tx, options)
   checkRef(queue, { queue: queue.cells.name, id })
   checkOptionNames("job", options)
   checkIdOptions(options)
   childrenOf(queue, options)
-  return record
+  return metadata
 }
 
 /** Adds one job whose value is encoded already. `tag` is the default of the job's name. */
 export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions, tag?: string): Added => {
   const { cells } = queue
-  const { id, record } = newJob(tx, options, tag)
+  const { id, metadata } = newJob(tx, options, tag)
   checkIdOptions(options)
   const children = childrenOf(queue, options)
   // A generated id can't belong to another job. So it is not read, and a plain `add` has no conflicts.
   const before = options.id === undefined ? undefined : findJob(queue, tx, id)
-  if (before?.record.schedule !== undefined)
+  if (before?.metadata.schedule !== undefined)
     throw invalidJobInput(
       `The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`
     )
-  const isPending = before !== undefined && !isDone(before.record)
+  const isPending = before !== undefined && !isDone(before.metadata)
   if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
-  const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
+  const isTaken = before?.metadata.uniqueUntil !== undefined && before.metadata.uniqueUntil > tx.nowMillis()
   if (isPending) {
     // Every caller who has added this id may wait for the result, and may get that of a newer job. So the newest job
     // keeps its result for the longest time that any caller has asked for.
     const last = cells.nextOf(tx, before) ?? before
-    const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
-    const job = { id, value, record: { ...record, keepResult } }
+    const keepResult = Math.max(metadata.keepResult ?? 0, last.metadata.keepResult ?? 0) || undefined
+    const job = { id, value, metadata: { ...metadata, keepResult } }
     const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, options, children)
-    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
-      cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
+    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.metadata.keepResult)
+      cells.replace(tx, last, { ...last, metadata: { ...last.metadata, keepResult } })
     // An older value of this id was overwritten, unless the new job was dropped or is the first to wait behind
     // `before`.
     if (outcome !== "kept" && (outcome !== "next" || last !== before)) noteValueRemoval(queue, tx, id)
@@ -160,8 +160,8 @@ export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: Add
   // The jobs of an id have rising serial numbers. The first one is random, so that `awaitResult` can tell if an id has
   // vanished and was added again.
   const beginsLine = before === undefined && options.id !== undefined
-  const first = beginsLine ? { ...record, serial: firstSerial(uniqueSeed(tx)) } : record
-  cells.put(tx, before, { id, value, record: debounced(first, undefined) }, children)
+  const first = beginsLine ? { ...metadata, serial: firstSerial(uniqueSeed(tx)) } : metadata
+  cells.put(tx, before, { id, value, metadata: debounced(first, undefined) }, children)
   return { id, outcome: "added" }
 }
 

@@ -33,12 +33,12 @@ const look = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | 
   const { cells } = queue
   const first = findJob(queue, tx, id)
   if (first === undefined) return gone
-  const { record } = cells.nextOf(tx, first) ?? first
-  if (record.schedule !== undefined) throw invalidJobInput(`${nameOf(queue, id)} is a schedule, which has no result`)
-  if (isDone(record)) return Outcomes.outcomeOf(record)
+  const { metadata } = cells.nextOf(tx, first) ?? first
+  if (metadata.schedule !== undefined) throw invalidJobInput(`${nameOf(queue, id)} is a schedule, which has no result`)
+  if (isDone(metadata)) return Outcomes.outcomeOf(metadata)
   // A transaction that waits commits nothing. If this transaction has added the job itself, no worker could ever see
   // that job, and the wait would never end.
-  if (!tx.hasWritten(cells.listKey(id, record))) return Outcomes.lastSerialOf(record)
+  if (!tx.hasWritten(cells.listKey(id, metadata))) return Outcomes.lastSerialOf(metadata)
   throw needsCommit(`${nameOf(queue, id)} cannot end`, adviceIn(tx, "Wait for it after the transaction."))
 }
 
@@ -69,7 +69,7 @@ const waitForRelay = (queue: JobQueue<any>, tx: TxView, id: string, position: Ke
   const refused = tx.get(keyOf("refused"))
   if (refused === undefined) return undefined
   const { addedMillis, error = "" } = rowOf(refused)
-  return (findJob(queue, tx, id)?.record.added ?? -1) > addedMillis ? undefined : error
+  return (findJob(queue, tx, id)?.metadata.added ?? -1) > addedMillis ? undefined : error
 }
 
 const reasons = {

@@ -1,8 +1,8 @@
 /**
  * Measures the backlog of a job queue: how many jobs are in each state, and how long the oldest has waited.
  *
- * Jobs of a *group* are not all in the waiting list. A group has a limited number of *slots*, and its further jobs wait
- * in a queue of that group until a slot is free. So the oldest job may be in the waiting list, in the delayed list, or
+ * Jobs of a *group* are not all in the waiting list. A group has a limited number of permits, and its further jobs wait
+ * in a queue of that group until a permit is free. So the oldest job may be in the waiting list, in the delayed list, or
  * in a group.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
@@ -28,16 +28,16 @@ export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, nu
  */
 const maxPriorities = 16
 
-/** `oldestAge` reads so many slots at most, and then the wait queues of the groups whose slots have the oldest jobs. */
-const maxSlots = 2_048
+/** `oldestAge` reads so many permits at most, and then the wait queues of the groups whose permits have the oldest jobs. */
+const maxPermits = 2_048
 const maxGroups = 128
 
 /**
- * Returns since when the oldest job has waited for a slot of its group, or for the end of the group's hold or rate
+ * Returns since when the oldest job has waited for a permit of its group, or for the end of the group's hold or rate
  * limit.
  */
-const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
-  const all = peekWithOwnWrites(tx, slots).map((item) => cells.groups.slotAt(item))
+const oldestInGroups = (tx: TxView, cells: JobCells, permits: Range): number => {
+  const all = peekWithOwnWrites(tx, permits).map((item) => cells.groups.permitAt(item))
   // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.
   const paused = new Set(
     all.flatMap(({ group, heldSince, place }) => (heldSince !== undefined && place[0] === "blocked" ? [group] : []))
@@ -46,7 +46,7 @@ const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
   const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
   const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
   tx.prefetch([], queues)
-  const queued = queues.flatMap((queue) => peekWithOwnWrites(tx, queue)).map((entry) => cells.jobAt(entry).record.ready)
+  const queued = queues.flatMap((queue) => peekWithOwnWrites(tx, queue)).map((entry) => cells.jobAt(entry).metadata.ready)
   return Math.floor(Math.min(...queued, ...taken.flatMap(({ heldSince }) => heldSince ?? [])))
 }
 
@@ -59,20 +59,20 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
   const { delayed, waiting } = cells.lists
   const now = tx.nowMillis()
   const firstDelayed = { start: delayed, end: prefixEnd(delayed), limit: 1 }
-  const slots = { ...keysAfter(cells.groups.slots), limit: maxSlots }
+  const permits = { ...keysAfter(cells.groups.permits), limit: maxPermits }
   const firstWaiting = (start: Key) => ({ start, end: prefixEnd(waiting), limit: 1 })
-  tx.prefetch([], [firstDelayed, slots, firstWaiting(waiting)])
+  tx.prefetch([], [firstDelayed, permits, firstWaiting(waiting)])
   const [due] = peekWithOwnWrites(tx, firstDelayed)
   let oldest = Math.min(
     now,
     due === undefined ? now : cells.timeAt("delayed", due.key),
-    oldestInGroups(tx, cells, slots)
+    oldestInGroups(tx, cells, permits)
   )
   let start = waiting
   for (let i = 0; i < maxPriorities; i++) {
     const [first] = peekWithOwnWrites(tx, firstWaiting(start))
     if (first === undefined) break
-    const { ready, since = ready } = cells.jobAt(first).record
+    const { ready, since = ready } = cells.jobAt(first).metadata
     oldest = Math.min(oldest, Math.floor(since))
     start = prefixEnd(first.key.slice(0, decodePart(first.key, waiting.length).next))
   }

@@ -83,7 +83,7 @@ const CursorText = Schema.StringFromBase64Url.pipe(Schema.decodeTo(Schema.fromJs
  * first, each would have to read past those that this step has ended already, in one more round trip.
  */
 const childrenForwards = <J extends { readonly job: StoredJob }>(backwards: ReadonlyArray<J>): ReadonlyArray<J> => {
-  const isLeaf = ({ job: { record } }: J) => record.parents !== undefined && record.children === undefined
+  const isLeaf = ({ job: { metadata } }: J) => metadata.parents !== undefined && metadata.children === undefined
   return [...backwards.filter((each) => !isLeaf(each)), ...backwards.filter(isLeaf).toReversed()]
 }
 
@@ -151,7 +151,7 @@ class Bulk<A> {
    * includes a job that this call has retried, and that has failed again. It also includes a job that has entered the
    * filter's states from another state, perhaps because of this call, such as the next job of a group.
    *
-   * The times in the job's record are not proof enough, because the clock that set them may have been ahead. So the
+   * The times in the job's metadata are not proof enough, because the clock that set them may have been ahead. So the
    * job's entry must also have been written at a later version than the call's start.
    *
    * An entry that the current transaction has written has no version yet. Such a job is late only if its time lies
@@ -164,13 +164,13 @@ class Bulk<A> {
   }
 
   /** Whether the times of a job say that it has arrived in this period. */
-  private hasArrived({ record }: StoredJob, since: number, until: number): boolean {
+  private hasArrived({ metadata }: StoredJob, since: number, until: number): boolean {
     const isWithin = (millis: number) => millis > since && millis <= until
-    const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = record
-    // `isFreed`: the job may have got a slot of its group in this period, and so the right to start. It may be waiting
+    const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = metadata
+    // `isFreed`: the job may have got a permit of its group in this period, and so the right to start. It may be waiting
     // or active by now, or be *held* by a pause or the rate limit of its group.
     const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
-    const mayBeFromBlocked = (record.since ?? record.children) !== undefined
+    const mayBeFromBlocked = (metadata.since ?? metadata.children) !== undefined
     const isNewlyWaiting =
       isFreed && !this.states.includes("blocked") && (mayBeFromBlocked || !this.states.includes("delayed"))
     const isNewlyDone = isWithin(finished) && !this.states.includes("active")
@@ -181,7 +181,7 @@ class Bulk<A> {
    * Whether the action would do anything to a job. It skips schedules, and jobs that are already marked to end. Only
    * `remove` still applies to a job that is marked as cancelled.
    */
-  private applies({ record: { cancel, schedule } }: StoredJob): boolean {
+  private applies({ metadata: { cancel, schedule } }: StoredJob): boolean {
     return schedule === undefined && (cancel === undefined || (cancel === "cancelled" && this.action === "remove"))
   }
 
@@ -194,7 +194,7 @@ class Bulk<A> {
     const { cells } = queue
     const { criteria, where } = this.search
     const some = pageOf(found, max < maxTimedJobs ? max : found.length, ({ bytes, job }) =>
-      where === undefined ? bytes - (job.record.valueBytes ?? 0) : bytes
+      where === undefined ? bytes - (job.metadata.valueBytes ?? 0) : bytes
     )
     const keys = some.map(({ key }) => key)
     tx.prefetch([...keys, ...(where === undefined ? [] : cells.valueKeys(some.map(({ job }) => job)))], [])
@@ -232,9 +232,9 @@ class Bulk<A> {
   }
 
   /** Whether this call may retry children of a job, too. A child that has completed does not hold up its parent. */
-  private mayRetryChildren({ record }: StoredJob): boolean {
+  private mayRetryChildren({ metadata }: StoredJob): boolean {
     const hasFailed = this.states.includes("dead") || this.states.includes("cancelled")
-    return this.action === "retry" && hasFailed && record.children !== undefined && record.scheduled === undefined
+    return this.action === "retry" && hasFailed && metadata.children !== undefined && metadata.scheduled === undefined
   }
 
   /**
@@ -254,10 +254,10 @@ class Bulk<A> {
     )
     const matches = ended.flatMap(({ child, index }) => {
       const job = cells.getJob(tx, child.id)
-      if (job === undefined || !isRetried(job.record.state)) return []
-      const key = cells.listKey(job.id, job.record)
-      // A job counts as the child only if its own record names this parent. Its id may have gone to another job since.
-      const isChild = job.record.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
+      if (job === undefined || !isRetried(job.metadata.state)) return []
+      const key = cells.listKey(job.id, job.metadata)
+      // A job counts as the child only if its own metadata names this parent. Its id may have gone to another job since.
+      const isChild = job.metadata.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
       // The child must have ended before this call began. If the caller's own transaction has ended it, its entry has
       // no version yet, so its times decide.
       const isMatch =
@@ -281,7 +281,7 @@ class Bulk<A> {
     let left = limitsOf(tx).requestBytes / 4
     let parents = 0
     const count = jobs.findIndex(({ job }, i) => {
-      if (this.mayRetryChildren(job)) parents += Math.ceil(job.record.children! / childrenPerParent)
+      if (this.mayRetryChildren(job)) parents += Math.ceil(job.metadata.children! / childrenPerParent)
       return i === max || (i > 0 && ((left -= job.value?.size ?? 0) < 0 || parents > maxParentsOfStep))
     })
     return count < 0 ? jobs : jobs.slice(0, count)

@@ -2,7 +2,7 @@
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import * as Groups from "../stored/limits/groups.ts"
 import { finiteMillis, invalidJobInput, newJob } from "../stored/newJob.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
@@ -12,36 +12,36 @@ import { checkOptionNames } from "../types/optionNames.ts"
 import { findAddedJob, type JobQueue } from "./JobQueue.ts"
 
 /**
- * Gives a job the new `record`, with the state and the time of `time`. A job that was due must get a time in the
+ * Gives a job the new `metadata`, with the state and the time of `time`. A job that was due must get a time in the
  * future. It leaves its group, which it would otherwise hold up until then.
  */
-const reschedule = (tx: TxView, cells: JobStates, job: StoredJob, record: JobRecord, time: JobRecord): void => {
+const reschedule = (tx: TxView, cells: JobStates, job: StoredJob, metadata: JobMetadata, time: JobMetadata): void => {
   const { delayedAt, ready, state } = time
-  const follows = record.follows && { ...record.follows, isDelayed: state === "delayed" || undefined }
-  const moved = { ...record, state, ready, delayedAt, follows, setAside: undefined }
-  if (!isDue(job.record)) return cells.move(tx, job, moved)
-  const outside: JobRecord = { ...moved, ...Groups.outside, state: follows === undefined ? state : "blocked" }
-  Groups.leave(tx, cells, job, (leaving) => cells.replace(tx, leaving, { ...job, record: outside }))
+  const follows = metadata.follows && { ...metadata.follows, isDelayed: state === "delayed" || undefined }
+  const moved = { ...metadata, state, ready, delayedAt, follows, setAside: undefined }
+  if (!isDue(job.metadata)) return cells.move(tx, job, moved)
+  const outside: JobMetadata = { ...moved, ...Groups.outside, state: follows === undefined ? state : "blocked" }
+  Groups.leave(tx, cells, job, (leaving) => cells.replace(tx, leaving, { ...job, metadata: outside }))
 }
 
 export const changeJob = <A>(queue: JobQueue<A>, tx: TxView, id: string, change: JobChange): boolean => {
   const { cells } = queue
   checkOptionNames("change", change)
   const first = findAddedJob(queue, tx, id)
-  const given = newJob(tx, { ...change, id }).record
-  if (first?.record.schedule !== undefined)
+  const given = newJob(tx, { ...change, id }).metadata
+  if (first?.metadata.schedule !== undefined)
     throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`repeat\` changes a schedule`)
   const job = first && (cells.nextOf(tx, first) ?? first)
-  if (job === undefined || isDone(job.record) || job.record.state === "active" || job.record.cancel !== undefined)
+  if (job === undefined || isDone(job.metadata) || job.metadata.state === "active" || job.metadata.cancel !== undefined)
     return false
-  const { priority, startBy, startWithin } = job.record
+  const { priority, startBy, startWithin } = job.metadata
   const hasTime = (change.at ?? change.delay) !== undefined
-  const record = {
-    ...job.record,
+  const metadata = {
+    ...job.metadata,
     priority: change.priority ?? priority,
     startBy: hasTime && startWithin !== undefined ? finiteMillis(Math.floor(given.ready) + startWithin) : startBy
   }
-  if (hasTime && (given.state === "delayed" || !isDue(record))) reschedule(tx, cells, job, record, given)
-  else cells.replace(tx, job, { ...job, record })
+  if (hasTime && (given.state === "delayed" || !isDue(metadata))) reschedule(tx, cells, job, metadata, given)
+  else cells.replace(tx, job, { ...job, metadata })
   return true
 }

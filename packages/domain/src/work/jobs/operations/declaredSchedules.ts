@@ -51,7 +51,7 @@ const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: Readonl
  * Schema.
  */
 const digestOf = (planned: ReadonlyArray<PlannedSchedule>): string => {
-  const lines = planned.map(({ id, record: { group, maxAttempts, name, priority, timeout }, schedule, value }) =>
+  const lines = planned.map(({ id, metadata: { group, maxAttempts, name, priority, timeout }, schedule, value }) =>
     JSON.stringify([
       id,
       schedule,
@@ -88,7 +88,7 @@ const apply = <A>(
   for (const id of dropped) {
     const job = findJob(queue, tx, id)
     // `repeat`, another set or a job may have taken the id since.
-    if (job?.record.schedule?.set === set) cells.delete(tx, job)
+    if (job?.metadata.schedule?.set === set) cells.delete(tx, job)
   }
   for (const each of planned) putSchedule(queue, tx, each)
   return [...ids]

@@ -13,7 +13,7 @@ import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../../core/values/JsonValue.ts"
 import { despiteOutages } from "../../../stm/run/patiently.ts"
 import { isDone, type JobCells } from "../stored/JobCells.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import type { StoredFailure } from "../stored/outputs/FailureLog.ts"
 import { decodeProgress } from "../stored/outputs/outputCodec.ts"
 import * as Outcomes from "../stored/states/outcomes.ts"
@@ -22,8 +22,8 @@ import type { JobQueue } from "./JobQueue.ts"
 
 /** What one commit has changed of one job. */
 interface JobChange {
-  before?: JobRecord | undefined
-  after?: JobRecord | undefined
+  before?: JobMetadata | undefined
+  after?: JobMetadata | undefined
   beginsRun?: boolean
   endsRun?: boolean
 }
@@ -48,12 +48,12 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdCh
     if (key.startsWith(cells.entries)) {
       for (const [side, cell, other] of [["before", before, after] as const, ["after", after, before] as const]) {
         if (cell === undefined || key.startsWith(cells.lists.used)) continue
-        const { id, record } = cells.jobAt({ key, value: cell.value })
+        const { id, metadata } = cells.jobAt({ key, value: cell.value })
         const { jobs } = ofId(id)
         // The key of an active entry names its run. So an active entry that appears begins a run, and one that vanishes
         // ends a run.
-        const run = record.state === "active" && other === undefined && { [runs[side]]: true }
-        jobs.set(record.serial ?? 0, { ...jobs.get(record.serial ?? 0), [side]: record, ...run })
+        const run = metadata.state === "active" && other === undefined && { [runs[side]]: true }
+        jobs.set(metadata.serial ?? 0, { ...jobs.get(metadata.serial ?? 0), [side]: metadata, ...run })
       }
     } else if (after !== undefined && key.startsWith(cells.failures.prefix))
       // The cast is right, because only `FailureLog` writes these cells.
@@ -67,11 +67,11 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdCh
 const runs = { before: "endsRun", after: "beginsRun" } as const
 
 /**
- * Returns the last event of a job that this commit has deleted. The job's record does not show how it ended, so that is
+ * Returns the last event of a job that this commit has deleted. The job's metadata does not show how it ended, so that is
  * deduced from the other changes of the commit. A job that a newer one has replaced has no last event.
  */
 const lastEvent = (
-  before: JobRecord,
+  before: JobMetadata,
   { endsRun }: JobChange,
   { jobs, outcome }: IdChange
 ): ReadonlyArray<Described> => {
@@ -89,8 +89,8 @@ const lastEvent = (
   return [outcome?.state === "dead" ? { _tag: "Dead", message: outcome.failure ?? "" } : { _tag: "Completed" }]
 }
 
-/** Returns the event for a job that has entered the state in its record, if that state has one. */
-const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Described> => {
+/** Returns the event for a job that has entered the state in its metadata, if that state has one. */
+const entered = ({ failure = "", ready, state }: JobMetadata): ReadonlyArray<Described> => {
   if (state === "dead") return [{ _tag: "Dead", message: failure }]
   if (state === "delayed") return [{ _tag: "Delayed", readyMillis: ready }]
   if (state === "active" || state === "used") return []
@@ -98,15 +98,15 @@ const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Descr
   return [{ _tag: tags[state] }]
 }
 
-/** Returns the events that follow from comparing a job's record before and after the commit. */
-const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray<Described> => {
+/** Returns the events that follow from comparing a job's metadata before and after the commit. */
+const ofMetadata = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray<Described> => {
   const { after: stored, before, beginsRun, endsRun } = change
   if (stored === undefined) return lastEvent(before!, change, ofId)
   // A job that became ready may have been taken in the same commit. It is treated as waiting here, and `eventsOf` adds
   // the event `Started` after that.
-  const after: JobRecord = beginsRun === true ? { ...stored, state: "waiting" } : stored
-  // The cast is right, because `changesOf` leaves out `used` records, which only reserve the id of a job that is gone.
-  const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
+  const after: JobMetadata = beginsRun === true ? { ...stored, state: "waiting" } : stored
+  // The cast is right, because `changesOf` leaves out `used` entries, which only reserve the id of a job that is gone.
+  const added: Described = { _tag: "Added", state: after.state as Exclude<JobMetadata["state"], "used"> }
   if (before === undefined) return [added]
   // An import has replaced the job by another one.
   if (after.added !== before.added && before.follows === undefined && endsRun !== true) return [added]
@@ -127,7 +127,7 @@ const byAge = ([a, one]: readonly [number, JobChange], [b]: readonly [number, Jo
 const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
   [...ofId.jobs].toSorted(byAge).flatMap(([, change]) => {
     const { failure } = ofId
-    const events = [...ofRecords(id, change, ofId)]
+    const events = [...ofMetadata(id, change, ofId)]
     // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
     if (failure !== undefined && change.endsRun === true)
       events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
@@ -149,16 +149,16 @@ export const events = (
 ): Stream.Stream<JobEvent | Changes.Gap, StoreError, any> => {
   const prefixes = [cells.failures.prefix, cells.outcomes, cells.entries, cells.jobs].toSorted()
   const ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
-  const stream = Changes.commits(base, ranges, options, (record, handledIndex) =>
+  const stream = Changes.commits(base, ranges, options, (commit, handledIndex) =>
     base.operation("events", () =>
-      [...changesOf(cells, record)]
+      [...changesOf(cells, commit)]
         .flatMap(([id, change]) => eventsOf(id, change).map((event) => ({ ...event, id })))
         .map((event, index) => ({
           ...event,
-          atMillis: record.atMillis,
-          version: record.version,
+          atMillis: commit.atMillis,
+          version: commit.version,
           index,
-          origin: record.id
+          origin: commit.id
         }))
         .slice(handledIndex + 1)
     )

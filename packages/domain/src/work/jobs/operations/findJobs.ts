@@ -12,7 +12,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDone, type JobCells, listPositionOf } from "../stored/JobCells.ts"
 import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import { maxPageBytes, pageOf } from "../stored/pages.ts"
 import { states } from "../types/JobSchemas.ts"
@@ -30,16 +30,16 @@ const isWithin = (period: Criteria["added"], millis: number | undefined): boolea
   period === undefined ||
   (millis !== undefined && millis >= (period.from ?? -Infinity) && millis < (period.before ?? Infinity))
 
-const hasError = ({ failure }: JobRecord, error: string | boolean): boolean =>
+const hasError = ({ failure }: JobMetadata, error: string | boolean): boolean =>
   typeof error === "boolean" ? error === (failure !== undefined) : failure?.includes(error) === true
 
-const meets = ({ added, error, finished, group, name, ready }: Criteria, record: JobRecord): boolean =>
-  (name === undefined || record.name === name) &&
-  (group === undefined || record.group?.key === group) &&
-  (error === undefined || hasError(record, error)) &&
-  isWithin(added, record.added) &&
-  isWithin(ready, record.ready) &&
-  isWithin(finished, record.finished)
+const meets = ({ added, error, finished, group, name, ready }: Criteria, metadata: JobMetadata): boolean =>
+  (name === undefined || metadata.name === name) &&
+  (group === undefined || metadata.group?.key === group) &&
+  (error === undefined || hasError(metadata, error)) &&
+  isWithin(added, metadata.added) &&
+  isWithin(ready, metadata.ready) &&
+  isWithin(finished, metadata.finished)
 
 /** Returns the part of a list in which jobs can match. Some lists are sorted by a time that the filter limits. */
 export const rangeOf = (cells: JobCells, state: State, { finished, ready }: Criteria): Range => {
@@ -52,17 +52,17 @@ export const rangeOf = (cells: JobCells, state: State, { finished, ready }: Crit
   }
 }
 
-/** A job whose record matches. `bytes` is the size of its entry and of its value. */
+/** A job whose metadata matches. `bytes` is the size of its entry and of its value. */
 export interface Found {
   readonly key: Key
   readonly job: StoredJob
   readonly bytes: number
 }
 
-/** Returns the job of an entry, if its record matches. */
+/** Returns the job of an entry, if its metadata matches. */
 export const foundAt = (tx: TxView, cells: JobCells, criteria: Criteria, key: Key): StoredJob | undefined => {
   const job = cells.jobWithKey(tx, key)
-  return job !== undefined && meets(criteria, job.record) ? job : undefined
+  return job !== undefined && meets(criteria, job.metadata) ? job : undefined
 }
 
 /**
@@ -74,8 +74,8 @@ export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, ran
   const largest = entries.reduce((max, { value }) => Math.max(max, value.size), 1)
   const found = entries.flatMap((entry): ReadonlyArray<Found> => {
     const job = cells.jobAt(entry)
-    const bytes = entry.key.length + entry.value.size + (job.record.valueBytes ?? 0)
-    return meets(criteria, job.record) ? [{ key: entry.key, job, bytes }] : []
+    const bytes = entry.key.length + entry.value.size + (job.metadata.valueBytes ?? 0)
+    return meets(criteria, job.metadata) ? [{ key: entry.key, job, bytes }] : []
   })
   return {
     found,

@@ -15,16 +15,16 @@ import type { JobQueue } from "./JobQueue.ts"
 
 const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   const { groups } = cells
-  tx.prefetch([groups.lengthKey(group)], [groups.slotRange(group)])
+  tx.prefetch([groups.lengthKey(group)], [groups.permitRange(group)])
   const counts = { waiting: 0, delayed: 0, blocked: tx.counter(groups.lengthKey(group)), active: 0 }
-  const slots = groups.slotsOf(tx, group)
-  // Each job of the group that may start has a *slot*: a cell that says where the job is. A worker's take does not
-  // update that cell. So if a slot says "waiting", and its job is not in the waiting list, the job is active.
-  const taken = slots.flatMap(({ id, place }) => (place[0] === "waiting" ? [cells.keyAt(id, place)] : []))
+  const permits = groups.permitsOf(tx, group)
+  // Each job of the group that may start has a permit: a cell that says where the job is. A worker's take does not
+  // update that cell. So if a permit says "waiting", and its job is not in the waiting list, the job is active.
+  const taken = permits.flatMap(({ id, place }) => (place[0] === "waiting" ? [cells.keyAt(id, place)] : []))
   tx.prefetch(taken, [])
   for (const key of taken) counts[tx.get(key) === undefined ? "active" : "waiting"]++
   for (const state of ["delayed", "blocked"] as const) {
-    counts[state] += slots.filter(({ place }) => place[0] === state).length
+    counts[state] += permits.filter(({ place }) => place[0] === state).length
     for (const _ of readInSteps(tx, groups.outside(group, state))) counts[state]++
   }
   return counts
@@ -35,7 +35,7 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
   const change = (label: string, next: (before: Gates.Gate, tx: TxView) => Gates.Gate) =>
     base.operation(`group.${label}`, (tx) => {
       const key = group()
-      tx.prefetch([cells.groups.gateKey(key)], [cells.groups.slotRange(key)])
+      tx.prefetch([cells.groups.gateKey(key)], [cells.groups.permitRange(key)])
       const before = Gates.read(tx, cells, key)
       const after = next(before, tx)
       if (JSON.stringify(after) === JSON.stringify(before)) return

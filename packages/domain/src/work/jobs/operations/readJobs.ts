@@ -23,39 +23,39 @@ export const defaultPageJobs = 100
 export const maxPageJobs = 10_000
 
 const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: TxView, stored: StoredJob): Job<A, B> => {
-  const { id, record } = stored
-  const { added, failure, finished, priority, progress, ready, session, started } = record
+  const { id, metadata } = stored
+  const { added, failure, finished, priority, progress, ready, session, started } = metadata
   return {
     id,
-    ...(record.name !== undefined && { name: record.name }),
-    // The cast is right, because callers never pass a `used` record, which only reserves the id of a job that is gone.
-    state: record.state as State,
+    ...(metadata.name !== undefined && { name: metadata.name }),
+    // The cast is right, because callers never pass a `used` entry, which only reserves the id of a job that is gone.
+    state: metadata.state as State,
     ...shownValue(queue, tx, stored),
-    result: optionOf(tx, results, id, record.result),
+    result: optionOf(tx, results, id, metadata.result),
     priority,
-    attempts: attemptsOf(record),
+    attempts: attemptsOf(metadata),
     failure,
     progress: progress === undefined ? undefined : decodeProgress(id, progress),
-    ...(record.checkpoint && { checkpoint: copy(record.checkpoint.value) }),
+    ...(metadata.checkpoint && { checkpoint: copy(metadata.checkpoint.value) }),
     addedMillis: added,
     readyMillis: ready,
     startedMillis: started,
     finishedMillis: finished,
-    repeats: record.schedule !== undefined,
-    maxAttempts: record.maxAttempts,
-    isCancelling: record.cancel !== undefined,
-    timeoutMillis: record.timeout,
+    repeats: metadata.schedule !== undefined,
+    maxAttempts: metadata.maxAttempts,
+    isCancelling: metadata.cancel !== undefined,
+    timeoutMillis: metadata.timeout,
     session,
-    group: record.group && { ...record.group, position: record.position },
-    children: record.children ?? 0,
-    parents: (record.parents ?? []).map(({ id, queue }) => ({ queue, id }))
+    group: metadata.group && { ...metadata.group, position: metadata.position },
+    children: metadata.children ?? 0,
+    parents: (metadata.parents ?? []).map(({ id, queue }) => ({ queue, id }))
   }
 }
 
 export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, id: string) =>
   queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
     const first = findAddedJob(queue, tx, id)
-    if (first === undefined || first.record.state === "used") return Option.none()
+    if (first === undefined || first.metadata.state === "used") return Option.none()
     // If a second job with this id waits to run after the first, the caller gets that newer one.
     return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
   })

@@ -12,7 +12,7 @@ import type { Value } from "../../../core/values/Value.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } from "../stored/newJob.ts"
 import { cronOf, storedCron } from "../stored/times/StoredCron.ts"
 import * as StoredSchedule from "../stored/times/StoredSchedule.ts"
@@ -51,7 +51,7 @@ const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): 
 /** A schedule that was checked and encoded. `next` is its first time from now on. */
 export interface PlannedSchedule {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
   readonly schedule: StoredSchedule.StoredSchedule
   readonly value: Value
   readonly next: number
@@ -68,36 +68,36 @@ export const planSchedule = <A>(
   const { base, cells } = queue
   checkOptionNames("schedule", options)
   const { group, maxAttempts, name, priority, timeout } = options
-  const { record } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
+  const { metadata } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
   const schedule = scheduleOf(times, options)
   const next = StoredSchedule.timeAfter(schedule, tx.nowMillis())
   if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
-  return { id, record, schedule, value: base.values.encode(tx, value, cells.jobs), next }
+  return { id, metadata, schedule, value: base.values.encode(tx, value, cells.jobs), next }
 }
 
 /**
  * Stores a schedule, in the place of an earlier one with its id. Throws `StoreError` if an unfinished job has the id.
  */
 export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedSchedule): void => {
-  const { id, next, record, schedule, value } = planned
+  const { id, next, metadata, schedule, value } = planned
   const { cells } = queue
   const now = tx.nowMillis()
   const before = findAddedJob(queue, tx, id)
-  const old = before?.record.schedule
-  if (before !== undefined && old === undefined && !isDone(before.record)) {
+  const old = before?.metadata.schedule
+  if (before !== undefined && old === undefined && !isDone(before.metadata)) {
     throw invalidJobInput(
       `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
     )
   }
   noteValueRemoval(queue, tx, id)
   const time =
-    old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
+    old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.metadata.ready, schedule, next, now)
   const ready = StoredSchedule.unlessEnded(schedule, time)
   // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
   // even long after these have ended. Nothing is stored then, and an earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
   const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
-  cells.put(tx, before, { id, value, record: { ...record, state: "delayed", ready, schedule: stored } })
+  cells.put(tx, before, { id, value, metadata: { ...metadata, state: "delayed", ready, schedule: stored } })
 }
 
 export const listSchedules = <A>(
@@ -120,8 +120,8 @@ export const listSchedules = <A>(
   const jobs = found.map((id) => cells.getJob(tx, id)!)
   tx.prefetch(cells.valueKeys(jobs), [])
   return base.values.convertAll(jobs, (job) => {
-    const { id, record } = job
-    const { end, last, overlap, skipped = 0, start, times } = record.schedule!
+    const { id, metadata } = job
+    const { end, last, overlap, skipped = 0, start, times } = metadata.schedule!
     return {
       id,
       ...shownValue(queue, tx, job),
@@ -129,8 +129,8 @@ export const listSchedules = <A>(
       startMillis: start,
       endMillis: end,
       overlap,
-      priority: record.priority,
-      nextMillis: record.ready,
+      priority: metadata.priority,
+      nextMillis: metadata.ready,
       lastJob: last === undefined ? undefined : StoredSchedule.scheduledId(id, last),
       skipped
     }

@@ -61,13 +61,13 @@ class Flow {
 
   /**
    * Returns the job of a member. The id of a child may belong to another job by now, and a user may have forged the
-   * parent's cell. So a child counts only if its own record names the parent.
+   * parent's cell. So a child counts only if its own metadata names the parent.
    */
   private jobOf(tx: TxView, member: Pick<Member, "id" | "links" | "queue">): StoredJob | undefined {
     const states = this.statesOf(member)
     const first = states.getJob(tx, member.id)
     if (first === undefined || member.links.length === 0) return first
-    const isLinked = ({ record: { parents = [], told = [] } }: StoredJob) =>
+    const isLinked = ({ metadata: { parents = [], told = [] } }: StoredJob) =>
       [...parents, ...told].some((link) => member.links.some((other) => Flows.isSameLink(link, other)))
     return [first, states.nextOf(tx, first)].find((job) => job !== undefined && isLinked(job))
   }
@@ -121,19 +121,19 @@ class Flow {
     return Effect.gen({ self: this }, function* () {
       const queue = this.queue
       const job = yield* queue.base.operation(this.label, (tx) => findJob(queue, tx, id))
-      if (job?.record.schedule !== undefined)
+      if (job?.metadata.schedule !== undefined)
         return yield* invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule, not to a flow`)
-      if (job === undefined || job.record.state === "completed") return []
+      if (job === undefined || job.metadata.state === "completed") return []
       const root: Member = { queue: queue.cells.name, id, links: [], children: [] }
-      const byName = new Map([[encode([root.queue, id, job.record.serial ?? 0]), root]])
+      const byName = new Map([[encode([root.queue, id, job.metadata.serial ?? 0]), root]])
       const parents = [root]
       for (const parent of parents) {
         const children = yield* this.inBatches(yield* this.openChildren(parent), (tx, batch) => {
           this.prefetch(tx, batch)
           return batch.flatMap((child) => {
-            const record = this.jobOf(tx, child)?.record
-            const isOpen = record !== undefined && record.state !== "completed"
-            return isOpen ? [{ ...child, serial: record.serial ?? 0, isParent: record.children !== undefined }] : []
+            const metadata = this.jobOf(tx, child)?.metadata
+            const isOpen = metadata !== undefined && metadata.state !== "completed"
+            return isOpen ? [{ ...child, serial: metadata.serial ?? 0, isParent: metadata.children !== undefined }] : []
           })
         })
         for (const { id, isParent, links, queue, serial } of children) {
@@ -153,7 +153,7 @@ class Flow {
   /** Retries the members that are dead or cancelled, and returns these. */
   retry(members: ReadonlyArray<Member>) {
     return this.change(members, "prefetchStarts", (tx, states, job) => {
-      if (job.record.state !== "dead" && job.record.state !== "cancelled") return false
+      if (job.metadata.state !== "dead" && job.metadata.state !== "cancelled") return false
       states.restart(tx, job, startMillis(tx))
       return true
     })
@@ -164,7 +164,7 @@ class Flow {
    */
   cancel(members: ReadonlyArray<Member>) {
     return this.change(members, "prefetchEnds", (tx, states, job, { links }) => {
-      if (isDone(job.record) || job.record.cancel !== undefined) return false
+      if (isDone(job.metadata) || job.metadata.cancel !== undefined) return false
       if (links.length > 0 && this.isNeeded(tx, states, job)) return false
       states.stopAlone(tx, job, "cancelled")
       sweepLater(tx, this.queue.base.store, states.name)
@@ -176,10 +176,10 @@ class Flow {
    * Whether a job has a parent that still waits for it, for example one outside the flow. Its parents within the flow
    * were cancelled earlier, unless they are still needed themselves.
    */
-  private isNeeded(tx: TxView, { name }: JobStates, { id, record }: StoredJob): boolean {
-    return (record.parents ?? []).some((link) => {
+  private isNeeded(tx: TxView, { name }: JobStates, { id, metadata }: StoredJob): boolean {
+    return (metadata.parents ?? []).some((link) => {
       if (!Flows.isPending(tx, link, { queue: name, id })) return false
-      const parent = this.statesOf(link).getJob(tx, link.id)?.record
+      const parent = this.statesOf(link).getJob(tx, link.id)?.metadata
       return parent !== undefined && !isDone(parent) && parent.cancel === undefined
     })
   }

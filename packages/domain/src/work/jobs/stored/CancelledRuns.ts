@@ -10,17 +10,17 @@ import { fromCounter } from "../../../core/values/Value.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { type Cancellations, runName } from "../worker/CancelWatch.ts"
 import type { IdleWorkers } from "./IdleWorkers.ts"
-import type { JobRecord } from "./JobValue.ts"
+import type { JobMetadata } from "./JobValue.ts"
 
 interface StoredJob {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
 }
 
 const marker = fromCounter(0)
 
 const isCancelledRun = (job: StoredJob | undefined): job is StoredJob =>
-  job?.record.cancel !== undefined && job.record.state === "active"
+  job?.metadata.cancel !== undefined && job.metadata.state === "active"
 
 export class CancelledRuns {
   /** Prefix of the cells of cancelled runs: `(name, null, "cancelled runs", session, run)`. */
@@ -42,8 +42,8 @@ export class CancelledRuns {
     return this.wakeKeys + this.idleWorkers.endOf(session)
   }
 
-  private keyOf({ id, record }: StoredJob): Key {
-    return this.runs + encode([record.session!, runName(id, record.started!)])
+  private keyOf({ id, metadata }: StoredJob): Key {
+    return this.runs + encode([metadata.session!, runName(id, metadata.started!)])
   }
 
   /**
@@ -54,7 +54,7 @@ export class CancelledRuns {
       if (!isCancelledRun(after)) tx.delete(this.keyOf(before))
     } else if (isCancelledRun(after)) {
       tx.set(this.keyOf(after), marker)
-      tx.set(this.wakeKeyOf(after.record.session!), marker)
+      tx.set(this.wakeKeyOf(after.metadata.session!), marker)
     }
   }
 

@@ -1,8 +1,8 @@
 /**
  * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run at
- * once. Each of these has a *slot*, and the others are in the group's *wait queue*.
+ * once. Each of these has a permit, and the others are in the group's *wait queue*.
  *
- * There is a cell for each slot, and there are cells that count the other jobs. `JobCells` keeps them in step with the
+ * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` keeps them in step with the
  * jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
  * cell with its pause and its rate limit.
  */
@@ -19,12 +19,12 @@ import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
 export type Writes = Pick<TxView, "set" | "add" | "delete">
 
 /**
- * A slot of a group, and the job that has it. When a group is paused, its slots tell where its jobs are in the waiting
+ * A permit of a group, and the job that has it. When a group is paused, its permits tell where its jobs are in the waiting
  * list.
  */
-export interface Slot {
+export interface Permit {
   readonly group: string
-  readonly slot: number
+  readonly permit: number
   readonly id: string
   readonly place: Place
   readonly concurrency: number
@@ -33,17 +33,17 @@ export interface Slot {
   readonly heldSince?: number | undefined
 }
 
-const slotOf = ({ id, record }: StoredJob): Omit<Slot, "group" | "slot"> => ({
+const permitOf = ({ id, metadata }: StoredJob): Omit<Permit, "group" | "permit"> => ({
   id,
-  place: placeOf(record),
-  concurrency: record.group!.concurrency,
-  added: record.added,
-  heldSince: record.isHeld === true ? record.since : undefined
+  place: placeOf(metadata),
+  concurrency: metadata.group!.concurrency,
+  added: metadata.added,
+  heldSince: metadata.isHeld === true ? metadata.since : undefined
 })
 
 export class GroupCells {
-  /** `(name, null, "slot", group, slot)`: a cell for each job that counts towards the limit of its group. */
-  readonly slots: Key
+  /** `(name, null, "permit", group, permit)`: a cell for each job that counts towards the limit of its group. */
+  readonly permits: Key
   /** `(name, null, "gate", group)`: the controls of a group, and its latest starts (`gates.ts`). */
   readonly gates: Key
   /**
@@ -55,12 +55,12 @@ export class GroupCells {
   private readonly lengths: Key
   /** `(name, null, "outside", group, state, id, serial)`: the unfinished jobs that have not joined their group yet. */
   private readonly outsidePrefix: Key
-  /** A transaction that fills a large group reads all its slots for each job. So each cell is decoded only once. */
-  private readonly decoded = new WeakMap<Value, Slot>()
+  /** A transaction that fills a large group reads all its permits for each job. So each cell is decoded only once. */
+  private readonly decoded = new WeakMap<Value, Permit>()
 
   constructor(name: string) {
     const others = encode([name, null])
-    this.slots = others + encodePart("slot")
+    this.permits = others + encodePart("permit")
     this.gates = others + encodePart("gate")
     this.lapses = others + encodePart("lapse")
     this.lengths = others + encodePart("queued")
@@ -69,7 +69,7 @@ export class GroupCells {
 
   /** The prefixes of the cells that follow from the entries alone. */
   get derivedPrefixes(): ReadonlyArray<Key> {
-    return [this.slots, this.lengths, this.outsidePrefix]
+    return [this.permits, this.lengths, this.outsidePrefix]
   }
 
   gateKey(group: string): Key {
@@ -85,54 +85,54 @@ export class GroupCells {
   }
 
   /** Returns the cell that counts a job of a group, if the job is delayed or blocked, and has not joined that group. */
-  outsideKey({ id, record: { group, position, serial = 0, slot, state } }: StoredJob): Key | undefined {
-    if ((slot ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
+  outsideKey({ id, metadata: { group, position, serial = 0, permit, state } }: StoredJob): Key | undefined {
+    if ((permit ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
     return this.outsidePrefix + encode([group!.key, state, id, serial])
   }
 
   /**
-   * Returns the range of a group's slots.
+   * Returns the range of a group's permits.
    *
    * The range is reversed so that each read in a transaction asks for the same range, which a prefetch can then cover.
    * When a range is read forwards a second time, the journal skips the beginning that it knows to be empty. That
    * shorter range would not match the one that was prefetched.
    */
-  slotRange(group: string): Range {
-    return { ...keysAfter(this.slots + encodePart(group)), reverse: true }
+  permitRange(group: string): Range {
+    return { ...keysAfter(this.permits + encodePart(group)), reverse: true }
   }
 
-  /** Returns the slots of a group that jobs have, by their numbers. */
-  slotsOf(tx: TxView, group: string): ReadonlyArray<Slot> {
+  /** Returns the permits of a group that jobs have, by their numbers. */
+  permitsOf(tx: TxView, group: string): ReadonlyArray<Permit> {
     return tx
-      .range(this.slotRange(group))
-      .map((item) => this.slotAt(item))
+      .range(this.permitRange(group))
+      .map((item) => this.permitAt(item))
       .toReversed()
   }
 
-  slotAt({ key, value }: Item): Slot {
+  permitAt({ key, value }: Item): Permit {
     const known = this.decoded.get(value)
     if (known !== undefined) return known
-    const group = decodePart(key, this.slots.length)
+    const group = decodePart(key, this.permits.length)
     // The casts are right, because only `update` writes these cells.
-    const slot = decodePart(key, group.next).part as number
-    return this.decoded.set(value, { ...(jsonOf(value) as Slot), group: group.part as string, slot }).get(value)!
+    const permit = decodePart(key, group.next).part as number
+    return this.decoded.set(value, { ...(jsonOf(value) as Permit), group: group.part as string, permit }).get(value)!
   }
 
   /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
   update(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
-    const [from, to] = [this.slotKey(before), this.slotKey(after)]
+    const [from, to] = [this.permitKey(before), this.permitKey(after)]
     if (from !== undefined && from !== to) tx.delete(from)
-    if (to !== undefined && (from !== to || JSON.stringify(slotOf(before!)) !== JSON.stringify(slotOf(after!))))
-      tx.set(to, jsonValue(slotOf(after!)))
+    if (to !== undefined && (from !== to || JSON.stringify(permitOf(before!)) !== JSON.stringify(permitOf(after!))))
+      tx.set(to, jsonValue(permitOf(after!)))
     const [left, joined] = [before, after].map((job) =>
-      job?.record.position === undefined ? undefined : job.record.group!.key
+      job?.metadata.position === undefined ? undefined : job.metadata.group!.key
     )
     if (left === joined) return
     if (left !== undefined) tx.add(this.lengthKey(left), -1)
     if (joined !== undefined) tx.add(this.lengthKey(joined), 1)
   }
 
-  private slotKey(job: StoredJob | undefined): Key | undefined {
-    return job?.record.slot === undefined ? undefined : this.slots + encode([job.record.group!.key, job.record.slot])
+  private permitKey(job: StoredJob | undefined): Key | undefined {
+    return job?.metadata.permit === undefined ? undefined : this.permits + encode([job.metadata.group!.key, job.metadata.permit])
   }
 }

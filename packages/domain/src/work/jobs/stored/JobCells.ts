@@ -2,7 +2,7 @@
  * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a
  * transaction. `JobStates.ts` decides what follows from a change.
  *
- * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its *record*: its
+ * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its metadata: its
  * state, priority, times and so on. So the reply to a worker's take has all that the worker needs. Every change of a
  * job rewrites its entry, so an unchanged version proves that the job still belongs to its run. Two more cells exist
  * only where needed:
@@ -37,16 +37,16 @@ import {
   type StoredJob,
   type TimedState
 } from "./JobKeys.ts"
-import { decodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
+import { decodeJob, type JobMetadata, type ListPosition } from "./JobValue.ts"
 import { FailureLog } from "./outputs/FailureLog.ts"
 import { pageOf, readInSteps } from "./pages.ts"
 
 /**
- * The room that `add` leaves beside a job's value for its record, in bytes. The record grows when the job starts or
+ * The room that `add` leaves beside a job's value for its metadata, in bytes. The metadata grows when the job starts or
  * fails. If it then exceeded `valueBytes`, the job could neither start nor end. Progress and result are not included.
  * An error message needs up to 6 bytes per character in JSON.
  */
-export const maxRecordBytes = 4_096
+export const maxMetadataBytes = 4_096
 
 /** Most jobs that one transaction moves because their time has come. */
 export const maxTimedJobs = 256
@@ -64,22 +64,22 @@ export const maxTakenJobs = 128
  * Returns how many attempts a job has had. `failures` and `crashes` count those that have ended badly. An active or
  * completed job has one more.
  */
-export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): number =>
+export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobMetadata): number =>
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
 /** Whether the run of an active job is the last that its `maxAttempts` allows. */
-export const isLastAttempt = (record: JobRecord): boolean =>
-  record.isLastAttempt === true || attemptsOf(record) >= (record.maxAttempts ?? Number.POSITIVE_INFINITY)
+export const isLastAttempt = (metadata: JobMetadata): boolean =>
+  metadata.isLastAttempt === true || attemptsOf(metadata) >= (metadata.maxAttempts ?? Number.POSITIVE_INFINITY)
 
 /** Whether a job has ended permanently. */
-export const isDone = ({ state }: Pick<JobRecord, "state">): boolean =>
+export const isDone = ({ state }: Pick<JobMetadata, "state">): boolean =>
   state === "completed" || state === "dead" || state === "cancelled" || state === "used"
 
 /**
  * Whether an active job was cancelled, removed or put off during its run. What becomes of the job then no longer
  * depends on how its handler ends.
  */
-export const isDecided = ({ cancel, postponed }: JobRecord): boolean => cancel !== undefined || postponed !== undefined
+export const isDecided = ({ cancel, postponed }: JobMetadata): boolean => cancel !== undefined || postponed !== undefined
 
 /** The part of a job that determines its position in a list. */
 export const listPositionOf = (
@@ -99,7 +99,7 @@ export const listPositionOf = (
 /** What a process remembers of a job that it has taken (see `ActiveJob.ts`). */
 interface TakenJob {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
   readonly key: Key
   readonly entry: Cell | undefined
 }
@@ -112,18 +112,18 @@ interface JobPage {
 /** The empty value of index cells, whose keys say everything. */
 export const marker = new Value(encodeString("", 0))
 
-/** Names a worker among those of all processes. `slot` is unique within the session. */
+/** Names a worker among those of all processes. `id` is unique within the session. */
 export interface WorkerName {
   readonly session: string
-  readonly slot: string
+  readonly id: string
 }
 
 /** Whether a job can't be found by its id alone. */
-const needsLocator = ({ id, record }: StoredJob): boolean =>
-  !isTaken(record.state) || idWithout(id, record) === undefined
+const needsLocator = ({ id, metadata }: StoredJob): boolean =>
+  !isTaken(metadata.state) || idWithout(id, metadata) === undefined
 
 /** Whether two records have the same locator, under the same key. */
-const isLocatedAlike = (before: JobRecord, after: JobRecord): boolean => {
+const isLocatedAlike = (before: JobMetadata, after: JobMetadata): boolean => {
   const place = placeOf(after)
   const isSameKey = (before.follows === undefined) === (after.follows === undefined)
   return isSameKey && placeOf(before).every((part, i) => part === place[i])
@@ -182,8 +182,8 @@ export class JobCells extends JobKeys {
   }
 
   /** Returns the next job with this job's id, if there is any. */
-  nextOf(tx: TxView, { id, record }: Omit<StoredJob, "value">): StoredJob | undefined {
-    return record.hasNext === true ? this.nextWithId(tx, id) : undefined
+  nextOf(tx: TxView, { id, metadata }: Omit<StoredJob, "value">): StoredJob | undefined {
+    return metadata.hasNext === true ? this.nextWithId(tx, id) : undefined
   }
 
   nextWithId(tx: TxView, id: string): StoredJob | undefined {
@@ -192,7 +192,7 @@ export class JobCells extends JobKeys {
   }
 
   /** Returns the state of a job from its locator, which a take does not change. So an active job counts as waiting. */
-  locatedState(tx: TxView, id: string): JobRecord["state"] | undefined {
+  locatedState(tx: TxView, id: string): JobMetadata["state"] | undefined {
     const locator = tx.get(this.jobs + encodePart(id))
     return locator && (jsonOf(locator) as Place)[0]
   }
@@ -204,7 +204,7 @@ export class JobCells extends JobKeys {
   peekSerial(tx: TxView, id: string): number | undefined {
     const key = this.located(tx, this.jobs, id)
     const [entry] = key === undefined ? [] : tx.peek({ start: key, end: successor(key), limit: 1 })
-    return entry && (this.jobAt(entry).record.serial ?? 0)
+    return entry && (this.jobAt(entry).metadata.serial ?? 0)
   }
 
   /** Reads the locator of a blocked job, and returns the other keys that `getJob` will read, for a prefetch. */
@@ -292,21 +292,21 @@ export class JobCells extends JobKeys {
 
   /**
    * Like `jobWithKey`, for a run of this process. If the entry is still the one that the process has taken, this reuses
-   * the record that was decoded then.
+   * the metadata that was decoded then.
    */
-  activeJobOf(tx: TxView, { entry, id, key, record }: TakenJob): StoredJob | undefined {
+  activeJobOf(tx: TxView, { entry, id, key, metadata }: TakenJob): StoredJob | undefined {
     const isSame = entry !== undefined && tx.get(key) === entry.value
-    return isSame ? { id, value: decodeJob(entry.value).value, record } : this.jobWithKey(tx, key)
+    return isSame ? { id, value: decodeJob(entry.value).value, metadata } : this.jobWithKey(tx, key)
   }
 
   /** Returns the value of a job that is stored, wherever that value is. */
-  getValue(tx: TxView, { id, record, value }: StoredJob): Value | undefined {
-    return value ?? tx.get(this.valueKey(id, record.serial))
+  getValue(tx: TxView, { id, metadata, value }: StoredJob): Value | undefined {
+    return value ?? tx.get(this.valueKey(id, metadata.serial))
   }
 
   /** Returns the keys that `getValue` reads for these jobs, for a prefetch. */
   valueKeys(jobs: ReadonlyArray<StoredJob>): ReadonlyArray<Key> {
-    return jobs.flatMap(({ id, record }) => (record.valueBytes === undefined ? [] : [this.valueKey(id, record.serial)]))
+    return jobs.flatMap(({ id, metadata }) => (metadata.valueBytes === undefined ? [] : [this.valueKey(id, metadata.serial)]))
   }
 
   /** Lets the store make the first `count` waiting jobs active, at the commit. */
@@ -326,27 +326,27 @@ export class JobCells extends JobKeys {
   // Writing a job ----------------------------------------------------------------------------------------------------
 
   /**
-   * Writes a job: its entry, and the locator, counters, slots and wake-ups that follow from it. `before` is the same
+   * Writes a job: its entry, and the locator, counters, permits and wake-ups that follow from it. `before` is the same
    * job as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
    */
   replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
     const after = this.storeValue(tx, before, given)
-    const from = before === undefined ? undefined : this.listKey(before.id, before.record)
-    const to = this.listKey(after.id, after.record)
-    const { state } = after.record
+    const from = before === undefined ? undefined : this.listKey(before.id, before.metadata)
+    const to = this.listKey(after.id, after.metadata)
+    const { state } = after.metadata
     if (from !== undefined && from !== to) tx.delete(from)
     tx.set(to, entryOf(after))
-    if (before === undefined || !isLocatedAlike(before.record, after.record)) {
+    if (before === undefined || !isLocatedAlike(before.metadata, after.metadata)) {
       if (before !== undefined && needsLocator(before)) tx.delete(this.locatorKey(before))
-      if (needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.record)))
+      if (needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.metadata)))
     }
-    this.failures.trim(tx, after.id, before?.record.logged, after.record.logged)
+    this.failures.trim(tx, after.id, before?.metadata.logged, after.metadata.logged)
     this.updateIndexes(tx, before, after)
-    if ((before?.record.schedule === undefined) !== (after.record.schedule === undefined)) {
-      if (after.record.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
+    if ((before?.metadata.schedule === undefined) !== (after.metadata.schedule === undefined)) {
+      if (after.metadata.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
       else tx.set(this.schedules + encodePart(after.id), marker)
     }
-    const was = before?.record.state
+    const was = before?.metadata.state
     // Waiting and active jobs share one counter, so a move between these two states changes no count.
     if (was !== state && !(was !== undefined && isTaken(was) && isTaken(state))) {
       if (was !== undefined) this.adjustCount(tx, was, -1)
@@ -372,10 +372,10 @@ export class JobCells extends JobKeys {
    * (`rebuildDerived.ts`).
    */
   writeDerived(tx: Writes, job: StoredJob): void {
-    if (needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.record)))
-    if (job.record.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
+    if (needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.metadata)))
+    if (job.metadata.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
     this.updateIndexes(tx, undefined, job)
-    this.adjustCount(tx, job.record.state, 1)
+    this.adjustCount(tx, job.metadata.state, 1)
   }
 
   /**
@@ -383,21 +383,21 @@ export class JobCells extends JobKeys {
    * it.
    */
   private storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
-    const { id, record, value } = job
+    const { id, metadata, value } = job
     if (value === undefined) return job
-    if (before?.record.valueBytes !== undefined) tx.delete(this.valueKey(id, before.record.serial))
+    if (before?.metadata.valueBytes !== undefined) tx.delete(this.valueKey(id, before.metadata.serial))
     if (value.size <= maxInlineBytes)
-      return record.valueBytes === undefined ? job : { id, value, record: { ...record, valueBytes: undefined } }
-    tx.set(this.valueKey(id, record.serial), value)
-    return { id, value: undefined, record: { ...record, valueBytes: value.size } }
+      return metadata.valueBytes === undefined ? job : { id, value, metadata: { ...metadata, valueBytes: undefined } }
+    tx.set(this.valueKey(id, metadata.serial), value)
+    return { id, value: undefined, metadata: { ...metadata, valueBytes: value.size } }
   }
 
-  private locatorKey({ id, record }: StoredJob): Key {
-    return (record.follows === undefined ? this.jobs : this.next) + encodePart(id)
+  private locatorKey({ id, metadata }: StoredJob): Key {
+    return (metadata.follows === undefined ? this.jobs : this.next) + encodePart(id)
   }
 
   private updateIndexes(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
-    if ((before?.record.group ?? after?.record.group) !== undefined) this.groups.update(tx, before, after)
+    if ((before?.metadata.group ?? after?.metadata.group) !== undefined) this.groups.update(tx, before, after)
     moveMarker(tx, before && this.indexKey(before), after && this.indexKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
     if (growth !== 0) tx.add(this.failingCounter, growth)
@@ -406,23 +406,23 @@ export class JobCells extends JobKeys {
   }
 
   private indexKey(job: StoredJob): Key | undefined {
-    return mayPass(job.record) ? this.urgentKey(job) : this.groups.outsideKey(job)
+    return mayPass(job.metadata) ? this.urgentKey(job) : this.groups.outsideKey(job)
   }
 
   /** Deletes the cells that `replace` has written. */
   protected erase(tx: TxView, job: StoredJob): void {
-    const { id, record } = job
-    tx.delete(this.listKey(id, record))
+    const { id, metadata } = job
+    tx.delete(this.listKey(id, metadata))
     if (needsLocator(job)) tx.delete(this.locatorKey(job))
-    if (record.valueBytes !== undefined) tx.delete(this.valueKey(id, record.serial))
+    if (metadata.valueBytes !== undefined) tx.delete(this.valueKey(id, metadata.serial))
     this.updateIndexes(tx, job, undefined)
-    if (record.schedule !== undefined) tx.delete(this.schedules + encodePart(id))
+    if (metadata.schedule !== undefined) tx.delete(this.schedules + encodePart(id))
     this.cancelledRuns.update(tx, job, undefined)
-    this.adjustCount(tx, record.state, -1)
-    this.failures.trim(tx, id, record.logged, undefined)
+    this.adjustCount(tx, metadata.state, -1)
+    this.failures.trim(tx, id, metadata.logged, undefined)
   }
 
-  private adjustCount(tx: Writes, state: JobRecord["state"], delta: number): void {
+  private adjustCount(tx: Writes, state: JobMetadata["state"], delta: number): void {
     if (state !== "used") tx.add(this.counterKey(state), delta)
   }
 
@@ -449,7 +449,7 @@ export class JobCells extends JobKeys {
   /** Returns jobs of a list, from `start` and before `end`. */
   listJobs(
     tx: TxView,
-    state: JobRecord["state"],
+    state: JobMetadata["state"],
     { end = prefixEnd(this.lists[state]), limit, start = this.lists[state] }: Partial<Range>
   ): ReadonlyArray<StoredJob> {
     return tx.range({ start, end, limit }).map((entry) => this.jobAt(entry))
@@ -460,7 +460,7 @@ export class JobCells extends JobKeys {
    */
   listPage(tx: TxView, state: State, start: Key, limit: number): ReadonlyArray<StoredJob> {
     const entries = readInSteps(tx, { start, end: prefixEnd(this.lists[state]), limit })
-    const bytesOf = (entry: Item) => entry.value.size + (decodeJob(entry.value).record.valueBytes ?? 0)
+    const bytesOf = (entry: Item) => entry.value.size + (decodeJob(entry.value).metadata.valueBytes ?? 0)
     return pageOf(entries, limit, bytesOf).map((entry) => this.jobAt(entry))
   }
 
@@ -488,12 +488,12 @@ export class JobCells extends JobKeys {
         if (bytes > maxBytes) return { jobs, isMore: true }
         jobs.push(job)
         // A large value stays where it is, but a schedule copies it into its job.
-        const { schedule, valueBytes = 0 } = job.record
+        const { schedule, valueBytes = 0 } = job.metadata
         bytes += entryOf(job).size + (schedule === undefined ? 0 : valueBytes)
-        if (isDone(job.record)) bytes += this.failures.bytesToDelete(job.id, job.record.logged)
+        if (isDone(job.metadata)) bytes += this.failures.bytesToDelete(job.id, job.metadata.logged)
       }
       if (page.length < limit) return { jobs, isMore: false }
-      start = successor(this.listKey(page.at(-1)!.id, page.at(-1)!.record))
+      start = successor(this.listKey(page.at(-1)!.id, page.at(-1)!.metadata))
     }
     return { jobs, isMore: true }
   }
@@ -520,12 +520,12 @@ export class JobCells extends JobKeys {
   }
 }
 
-/** Returns a record without the fields that lose their meaning when a run ends. */
+/** Returns a metadata without the fields that lose their meaning when a run ends. */
 export const withoutRun = ({
   dueBy: _0,
   progress: _1,
   session: _2,
   since: _3,
   started: _4,
-  ...record
-}: JobRecord): JobRecord => record
+  ...metadata
+}: JobMetadata): JobMetadata => metadata

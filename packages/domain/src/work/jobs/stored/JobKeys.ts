@@ -1,12 +1,12 @@
 /**
- * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and its *record*
+ * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and its metadata
  * (state, priority, times and so on), in the list of its state. Beside the states there is the list `used`, for jobs
- * that are gone, but whose id or result is still kept. The key of the entry follows from the record.
+ * that are gone, but whose id or result is still kept. The key of the entry follows from the metadata.
  *
  * A worker's *take* of waiting jobs must not conflict with other workers. So the store itself moves the entries from
  * the waiting list to the active list. In that step it can change an entry's key, but not its content. Therefore in
  * these two lists the state, the priority, the time, and a run's session and start are only in the key. The stored
- * record leaves them out.
+ * metadata leaves them out.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
@@ -17,21 +17,21 @@ import type { Value } from "../../../core/values/Value.ts"
 import type { Item } from "../../../stm/kernel/TxView.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import { idSuffix, idWithout, type Position } from "./generatedIds.ts"
-import { decodeJob, encodeJob, type JobRecord, type ListPosition, plainRecord } from "./JobValue.ts"
+import { decodeJob, encodeJob, type JobMetadata, type ListPosition, plainMetadata } from "./JobValue.ts"
 
 /**
- * A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record.
+ * A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` entry.
  */
 export interface StoredJob {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
   readonly value: Value | undefined
 }
 
 /** The states whose lists are ordered by a time alone. */
 export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
 
-type List = JobRecord["state"]
+type List = JobMetadata["state"]
 
 /**
  * Where an entry is: its list, and the parts of its key before the id. An active job still has the place that it had in
@@ -59,7 +59,7 @@ const wholeId = encodePart(true)
 /** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
 export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
 
-/** Returns until when a job that is gone still needs a `used` record, to keep its id taken or its result readable. */
+/** Returns until when a job that is gone still needs a `used` entry, to keep its id taken or its result readable. */
 export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
   Math.max(uniqueUntil, finished + keepResult)
 
@@ -74,9 +74,9 @@ export const isTaken = (state: List): state is "waiting" | "active" => state ===
 
 /**
  * Whether a due job may become ready ahead of jobs that were due earlier, because of its priority. A job of a group may
- * not until it has a slot there (`groups.ts`), because jobs must join their group in order.
+ * not until it has a permit there (`groups.ts`), because jobs must join their group in order.
  */
-export const mayPass = ({ group, slot }: JobRecord): boolean => group === undefined || slot !== undefined
+export const mayPass = ({ group, permit }: JobMetadata): boolean => group === undefined || permit !== undefined
 
 /**
  * Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time.
@@ -90,19 +90,19 @@ export const placeOf = (at: ListPosition): Place => {
 }
 
 /** Whether a field of a waiting or active job follows from the key of its entry, and so need not be stored. */
-const isInKey = (field: string, { added, ready }: JobRecord): boolean =>
+const isInKey = (field: string, { added, ready }: JobMetadata): boolean =>
   field === "added" ? added === Math.floor(ready) : keyFields.has(field)
 
 const keyFields = new Set(["state", "priority", "ready", "session", "started"])
 
 /** Returns the value of a job's entry. */
-export const entryOf = ({ record, value }: StoredJob): Value => {
-  if (!isTaken(record.state)) return encodeJob({ record, value })
+export const entryOf = ({ metadata, value }: StoredJob): Value => {
+  if (!isTaken(metadata.state)) return encodeJob({ metadata, value })
   // Copies the fields that are not in the key. Destructuring with `...rest` would be six times slower than this loop.
   let rest: Record<string, unknown> | undefined
-  let field: keyof JobRecord
-  for (field in record) if (record[field] !== undefined && !isInKey(field, record)) (rest ??= {})[field] = record[field]
-  return encodeJob({ record: rest ?? plainRecord, value })
+  let field: keyof JobMetadata
+  for (field in metadata) if (metadata[field] !== undefined && !isInKey(field, metadata)) (rest ??= {})[field] = metadata[field]
+  return encodeJob({ metadata: rest ?? plainMetadata, value })
 }
 
 /** Returns the part of a key that is the same in the waiting and the active list: priority, time and id. */
@@ -193,20 +193,20 @@ export class JobKeys {
   }
 
   /** Returns the key of a job in the index of priorities. Most jobs have the default priority, and don't pay for it. */
-  urgentKey({ id, record }: StoredJob): Key | undefined {
-    if (record.state !== "delayed" || record.priority === 0) return undefined
-    return this.urgent + encode([record.priority, record.ready, id])
+  urgentKey({ id, metadata }: StoredJob): Key | undefined {
+    if (metadata.state !== "delayed" || metadata.priority === 0) return undefined
+    return this.urgent + encode([metadata.priority, metadata.ready, id])
   }
 
   /**
    * Returns the key of a job in the index of failing jobs. The index sorts by the number of all failures of a job,
    * including those before a `retry`.
    */
-  failingKey({ id, record: { failure, logged = 0, state } }: StoredJob): Key | undefined {
+  failingKey({ id, metadata: { failure, logged = 0, state } }: StoredJob): Key | undefined {
     return state === "delayed" && failure !== undefined ? this.failing + encode([logged, id]) : undefined
   }
 
-  setAsideKey({ id, record: { delayedAt = 0, ready, setAside, state } }: StoredJob): Key | undefined {
+  setAsideKey({ id, metadata: { delayedAt = 0, ready, setAside, state } }: StoredJob): Key | undefined {
     return state === "delayed" && setAside !== undefined ? this.setAside + encode([delayedAt, ready, id]) : undefined
   }
 
@@ -245,14 +245,14 @@ export class JobKeys {
 
   /** Returns the job of an entry in any list. */
   jobAt({ key, value: entry }: Item): StoredJob {
-    const { record, value } = decodeJob(entry)
+    const { metadata, value } = decodeJob(entry)
     // The casts are right, because `listKey` and `entryOf` have made this cell.
     const list = decodePart(key, this.entries.length)
     const state = list.part as List
     const first = decodePart(key, list.next)
     if (!isTaken(state)) {
       const id = decodePart(key, first.next + (state === "blocked" ? numberLength : 0)).part as string
-      return { id, record: record as JobRecord, value }
+      return { id, metadata: metadata as JobMetadata, value }
     }
     const priority = first.part as number
     const ready = decodePart(key, first.next).part as number
@@ -261,9 +261,9 @@ export class JobKeys {
     const idPart = decodePart(key, isWhole ? at + 1 : at)
     const id = (idPart.part as string) + (isWhole ? "" : idSuffix({ priority, ready }))
     const added = Math.floor(ready)
-    if (state === "waiting") return { id, record: { added, ...record, state, priority, ready }, value }
+    if (state === "waiting") return { id, metadata: { added, ...metadata, state, priority, ready }, value }
     const { next, part: session } = decodePart(key, idPart.next)
     const started = decodePart(key, next).part as number
-    return { id, record: { added, ...record, state, priority, ready, session: session as string, started }, value }
+    return { id, metadata: { added, ...metadata, state, priority, ready, session: session as string, started }, value }
   }
 }

@@ -1,13 +1,13 @@
 /**
- * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. That value has the job's *record* as
+ * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. That value has the job's metadata as
  * JSON, with its state, priority and so on, and then the value that its handler gets. A value that this process has
  * made keeps both as objects. So this process never has to decode it, and encodes it only when a store needs bytes.
  *
  * | bytes | content |
  * |---|---|
  * | 3 | the header: codec 8, and the schema number of the job's value |
- * | 4 | length of the record in bytes, big endian |
- * | | the record, in UTF-8 |
+ * | 4 | length of the metadata in bytes, big endian |
+ * | | the metadata, in UTF-8 |
  * | | the job's value with its own header. Nothing if the value has a cell of its own, or only the id is left |
  */
 import type * as Schema from "effect/Schema"
@@ -19,10 +19,10 @@ import type { Output } from "./outputs/outputCodec.ts"
 import type { StoredSchedule } from "./times/StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
-export interface JobRecord {
+export interface JobMetadata {
   /**
    * `used` is no state of a job, but what is left of a job that is gone: its id is still taken, or its result is still
-   * kept. `ended` says how that job has ended. Only a record that keeps a result has `finished`.
+   * kept. `ended` says how that job has ended. Only a metadata that keeps a result has `finished`.
    */
   readonly state: State | "used"
   readonly ended?: FinishedState | undefined
@@ -107,12 +107,12 @@ export interface JobRecord {
   readonly follows?: Follows | undefined
   readonly group?: Group | undefined
   /**
-   * A group has one numbered *slot* for each of its jobs that may run at once. A job without a slot has a `position` in
+   * A group has one numbered permit for each of its jobs that may run at once. A job without a permit has a `position` in
    * the group's wait queue instead. A job that is still delayed or waits for children has neither (`groups.ts`).
    */
-  readonly slot?: number | undefined
+  readonly permit?: number | undefined
   readonly position?: number | undefined
-  /** Whether the job has a slot, but its group's pause or rate limit holds it back (`gates.ts`). */
+  /** Whether the job has a permit, but its group's pause or rate limit holds it back (`gates.ts`). */
   readonly isHeld?: boolean | undefined
   /** Since when the job has waited for its group. Set when that wait gives the job a later `ready`. */
   readonly since?: number | undefined
@@ -140,7 +140,7 @@ export interface ParentLink extends JobRef {
 
 /** What determines the position of a job in a list. */
 export type ListPosition = Pick<
-  JobRecord,
+  JobMetadata,
   | "state"
   | "priority"
   | "ready"
@@ -153,14 +153,14 @@ export type ListPosition = Pick<
   | "position"
 >
 
-/** The content of a job's entry. The record may lack what the key of the entry has (`JobKeys.ts`). */
+/** The content of a job's entry. The metadata may lack what the key of the entry has (`JobKeys.ts`). */
 export interface JobContent {
-  readonly record: Partial<JobRecord>
+  readonly metadata: Partial<JobMetadata>
   readonly value: Value | undefined
 }
 
-/** The stored record of a waiting job without options. */
-export const plainRecord: JobContent["record"] = Object.freeze({})
+/** The stored metadata of a waiting job without options. */
+export const plainMetadata: JobContent["metadata"] = Object.freeze({})
 
 const lengthBytes = 4
 const encoder = new TextEncoder()
@@ -184,8 +184,8 @@ class JobValue extends Value {
     super(undefined, jobTag, 0, 0)
     this.decoded = content
     this.content = content
-    const isPlain = content.record === plainRecord
-    this.text = isPlain ? "{}" : JSON.stringify(content.record)
+    const isPlain = content.metadata === plainMetadata
+    this.text = isPlain ? "{}" : JSON.stringify(content.metadata)
     this.textBytes = isPlain || isAscii(this.text) ? this.text.length : encoder.encode(this.text).length
   }
 
@@ -210,7 +210,7 @@ class JobValue extends Value {
   }
 }
 
-/** Makes the value of a job. The record must not change afterwards. */
+/** Makes the value of a job. The metadata must not change afterwards. */
 export const encodeJob = (content: JobContent): Value => new JobValue(content)
 
 /** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
@@ -222,12 +222,12 @@ export const decodeJob = (stored: Value): JobContent => {
   let length = 0
   for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
   const end = start + length
-  if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
+  if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its metadata`)
   // The only JSON object of two bytes is `{}`.
-  const record: JobContent["record"] =
-    length === 2 ? plainRecord : JSON.parse(decoder.decode(bytes.subarray(start, end)))
+  const metadata: JobContent["metadata"] =
+    length === 2 ? plainMetadata : JSON.parse(decoder.decode(bytes.subarray(start, end)))
   // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.
-  const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
+  const content = { metadata, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
   stored.codec = jobTag
   stored.decoded = content
   return content

@@ -1,4 +1,4 @@
-/** Makes the id and the record of a new job from the options of `DJobs.add`. Checks the options first. */
+/** Makes the id and the metadata of a new job from the options of `DJobs.add`. Checks the options first. */
 import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
 import * as Fiber from "effect/Fiber"
@@ -15,7 +15,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
 import { traceOf } from "../worker/observeRun.ts"
 import { idSuffix, stepsPerMilli } from "./generatedIds.ts"
-import type { Group, JobRecord } from "./JobValue.ts"
+import type { Group, JobMetadata } from "./JobValue.ts"
 
 /** What an engine remembers to give its new jobs unique ids and times. */
 interface AddedJobs {
@@ -58,7 +58,7 @@ const maxJobNameCharacters = 100
 const maxGroupCharacters = 200
 
 /**
- * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the slot of each of these
+ * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the permit of each of these
  * jobs.
  */
 const maxGroupConcurrency = 1_000
@@ -168,14 +168,14 @@ export interface NewJobOptions extends AddOptions {
 }
 
 /**
- * Makes the id and the record of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
+ * Makes the id and the metadata of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
  * characters of the id are checked later, when the id is encoded. `tag` is the default of the name.
  */
 export const newJob = (
   tx: TxView,
   options: NewJobOptions,
   tag?: string
-): { readonly id: string; readonly record: JobRecord } => {
+): { readonly id: string; readonly metadata: JobMetadata } => {
   const {
     at,
     delay,
@@ -212,7 +212,7 @@ export const newJob = (
   if (relayed !== undefined && start <= since && since < now) ready = relayed.addedMillis
   return {
     id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),
-    record: {
+    metadata: {
       state: start > now ? "delayed" : "waiting",
       name: options.name === undefined ? tag : checkedName(options.name),
       priority,
@@ -234,7 +234,7 @@ export const newJob = (
 }
 
 /** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
-export const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobRecord) => ({
+export const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobMetadata) => ({
   name,
   priority,
   group,

@@ -5,7 +5,7 @@
 import type { Collection, Examiner } from "../../../data/collections/base/Collection.ts"
 import { checkRoomToGrow } from "../../../stm/kernel/refusals.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
-import { JobCells, maxRecordBytes } from "./JobCells.ts"
+import { JobCells, maxMetadataBytes } from "./JobCells.ts"
 
 /** Prepares `migrate`'s rewrite of some entries and large values, and returns the function that writes them. */
 export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
@@ -14,7 +14,7 @@ export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: Read
     const job = item.key.startsWith(cells.entries) ? cells.jobAt(item) : undefined
     // An entry without a value has the schema number 0, so `migrate` never passes it here.
     const value = base.values.reencode(tx, job === undefined ? item.value : job.value!, item.key)
-    checkRoomToGrow(tx, item.key, value, maxRecordBytes)
+    checkRoomToGrow(tx, item.key, value, maxMetadataBytes)
     // The new value may be too large for its entry, so `replace` writes it.
     return () => (job === undefined ? tx.set(item.key, value) : cells.replace(tx, job, { ...job, value }))
   })

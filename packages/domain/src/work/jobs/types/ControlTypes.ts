@@ -77,14 +77,14 @@ export interface QueueControls<out R> {
  * The controls and the counts of one group. They work like the controls of the queue, in all processes, but affect only
  * this group. The controls of the queue apply in addition. You can pause a group that has no jobs yet.
  *
- * A group has `concurrency` *slots*. A job has one from when it is its turn until it is done.
+ * A group has `concurrency` permits. A job has one from when it is its turn until it is done.
  *
  * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and
  * `delayed` during a hold or at the rate limit.
  *
  * - Errors: those of `DJobs`. `InvalidInput` or `LimitExceeded` for a key that `add` would refuse.
- * - Conflicts: changes of the group's controls, and of the jobs that have one of its slots.
- * - Cost: a change of the controls reads and moves the jobs that have a slot, at most `concurrency`.
+ * - Conflicts: changes of the group's controls, and of the jobs that have one of its permits.
+ * - Cost: a change of the controls reads and moves the jobs that have a permit, at most `concurrency`.
  */
 export interface JobGroup<out R = Store> {
   /**
@@ -122,7 +122,7 @@ export interface JobGroup<out R = Store> {
    * Returns how many jobs of the group are in each state, for the jobs that are not done.
    *
    * - Conflicts: every change of the state of such a job.
-   * - Cost: 3 ranges. It reads a cell for each job that has a slot, has a delay, or waits for children.
+   * - Cost: 3 ranges. It reads a cell for each job that has a permit, has a delay, or waits for children.
    */
   readonly counts: Effect.Effect<typeof GroupCounts.Type, StoreError, R>
 }

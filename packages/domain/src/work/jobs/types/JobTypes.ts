@@ -209,7 +209,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * start again as soon as the handler has ended. If you call `postpone` again, the last call counts.
    *
    * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
-   * waits at once. It keeps its slot in its group.
+   * waits at once. It keeps its permit in its group.
    *
    * **If the job is cancelled or removed**, that wins. `postpone` fails with `JobLost` afterwards, and an earlier
    * `postpone` has no effect.

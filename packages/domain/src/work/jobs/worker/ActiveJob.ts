@@ -3,7 +3,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Cell } from "../../../core/commits/Commit.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { LeasedItem } from "../../../data/collections/queue/leases/LeasedHandlers.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import { attemptsOf } from "../stored/JobCells.ts"
 import type { ObservedRun } from "./observeRun.ts"
 
@@ -15,8 +15,8 @@ export interface ActiveJob<A> extends LeasedItem {
   readonly started: number
   /** How long the run may take, in milliseconds. */
   readonly timeoutMillis: number | undefined
-  /** The record as it was when the run began. */
-  readonly record: JobRecord
+  /** The metadata as it was when the run began. */
+  readonly metadata: JobMetadata
   /** The key of the job's entry in the active list. */
   readonly key: Key
   /**
@@ -38,10 +38,10 @@ export interface Succeeded<A, B> {
   readonly result: B
 }
 
-export const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
+export const observedOf = ({ id, metadata }: ActiveJob<unknown>): ObservedRun => ({
   id,
-  name: record.name,
-  attempts: attemptsOf(record),
-  waitedMillis: record.started! - (record.since ?? record.ready),
-  trace: record.trace
+  name: metadata.name,
+  attempts: attemptsOf(metadata),
+  waitedMillis: metadata.started! - (metadata.since ?? metadata.ready),
+  trace: metadata.trace
 })

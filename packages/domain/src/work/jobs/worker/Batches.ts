@@ -26,7 +26,7 @@ import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.t
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import type { RunObserver } from "./observeRun.ts"
 import { loggingItsEnd } from "./runWorker.ts"
-import { SharedSlots } from "./SharedSlots.ts"
+import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
 
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
@@ -88,10 +88,10 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
 
 export class Batches<A, B, Run extends { readonly id: string }> {
   /**
-   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, occupies one slot. A call occupies
-   * `size` slots, even if it is not full.
+   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, occupies one permit. A call occupies
+   * `size` permits, even if it is not full.
    */
-  readonly slots: SharedSlots
+  readonly permits: SharedPermits
   readonly limits: Limits
   private readonly handler: BatchHandler<A, B, Run, unknown, any>
   private readonly fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
@@ -131,7 +131,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   )
 
   private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
-    this.slots = new SharedSlots(limits.size * limits.calls)
+    this.permits = new SharedPermits(limits.size * limits.calls)
     this.handler = handler
     this.limits = limits
     this.fork = Effect.runForkWith(context)
@@ -146,7 +146,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
         const dueMillis = gatheredMillis + this.limits.waitMillis
         const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
         this.gathered.add(member)
-        this.slots.occupy(1)
+        this.permits.occupy(1)
         this.hasGrown.openUnsafe()
         this.plan()
         return Effect.suspend(() => this.leave(member))
@@ -161,7 +161,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   private leave(member: Member<A, B, Run>): Effect.Effect<void> {
     const { call } = member
     if (call === undefined) {
-      if (this.gathered.delete(member)) this.slots.release(1)
+      if (this.gathered.delete(member)) this.permits.release(1)
       this.plan()
       return Effect.void
     }
@@ -211,7 +211,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
           member.recheckedMillis = monotonicMillis(this.clock)
           member.dueMillis = Math.min(member.dueMillis, began + answer.value)
         } else if (this.gathered.delete(member)) {
-          this.slots.release(1)
+          this.permits.release(1)
           member.end(Exit.isFailure(answer) ? Exit.failCause(answer.cause) : Exit.interrupt())
         }
       }
@@ -229,13 +229,13 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     this.next = undefined
     this.calls++
     this.plan()
-    this.slots.occupy(size - members.length)
+    this.permits.occupy(size - members.length)
     call.fiber.addObserver((exit) => {
       this.calls--
       // The cast is right, because this fiber ends with the handler's exit.
       const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
       for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
-      this.slots.release(size)
+      this.permits.release(size)
       this.plan()
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))

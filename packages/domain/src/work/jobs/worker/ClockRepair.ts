@@ -4,7 +4,7 @@
  * clock was ahead: hours, or years.
  *
  * The *scheduler* makes these repairs: the one worker that does the queue's timed work (`Maintenance.ts`). It reads the
- * first delayed job and the queue's controls in each of its periodic checks anyway. (Such a check is called a *round*
+ * first delayed job and the queue's controls in each of its periodic checks anyway. (Such a check is called a tick
  * here.) So a queue whose clocks are right pays nothing.
  *
  * If that first job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong
@@ -22,31 +22,31 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/limits/controls.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { timeAfter, unlessFarAhead } from "../stored/times/StoredSchedule.ts"
 
-/** What a round of the scheduler has read. */
+/** What a tick of the scheduler has read. */
 export interface Seen {
   readonly firstDelayed: Entry | undefined
   readonly controls: Cell | undefined
 }
 
-/** Returns the record of a delayed job with its right time, or `undefined` if it has that time already. */
-const corrected = (record: JobRecord, now: number): JobRecord | undefined => {
-  const { delayedAt = now, ready, schedule } = record
+/** Returns the metadata of a delayed job with its right time, or `undefined` if it has that time already. */
+const corrected = (metadata: JobMetadata, now: number): JobMetadata | undefined => {
+  const { delayedAt = now, ready, schedule } = metadata
   if (ready <= now + maxSkewMillis) return undefined
   // The delay began "in the future", so nobody knows how much of it has really passed. It begins again, so that the job
   // can't start early.
-  if (delayedAt > now + maxSkewMillis) return { ...record, ready: ready - (delayedAt - now), delayedAt: now }
+  if (delayedAt > now + maxSkewMillis) return { ...metadata, ready: ready - (delayedAt - now), delayedAt: now }
   const next = schedule && timeAfter(schedule, now)
   if (next === undefined) return undefined
   // A schedule whose next time is too far away gets its first time from now on. But a clock that is only slightly ahead
   // may have added the jobs for the next few times of a frequent schedule. Going back would add them twice, so the
   // comparison allows for `maxSkewMillis`.
   const first = timeAfter(schedule!, now + maxSkewMillis) ?? next
-  return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...record, ready: next }
+  return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...metadata, ready: next }
 }
 
 /** The repairs of one worker. */
@@ -54,7 +54,7 @@ export class ClockRepair {
   private readonly base: Collection<any>
   private readonly cells: JobStates
   private lastMillis = Number.NEGATIVE_INFINITY
-  /** The first delayed job of the last round. The times of a `Cron` are slow to compute, so it is checked once. */
+  /** The first delayed job of the last tick. The times of a `Cron` are slow to compute, so it is checked once. */
   private checked: Key | undefined
   /** Where the pass through the delayed list goes on, and whether it goes to the end. */
   private pass: { readonly from: Key; readonly isWhole: boolean } | undefined
@@ -65,7 +65,7 @@ export class ClockRepair {
   }
 
   /**
-   * Starts a pass through the delayed list if the times look wrong. Every worker calls this in each round, even if it
+   * Starts a pass through the delayed list if the times look wrong. Every worker calls this in each tick, even if it
    * is not the scheduler, because it may become the scheduler later.
    */
   notice({ firstDelayed }: Seen, now: number): void {
@@ -78,7 +78,7 @@ export class ClockRepair {
   }
 
   private isWrong({ cell: { value }, key }: Entry, now: number): boolean {
-    return corrected(this.cells.jobAt({ key, value }).record, now) !== undefined
+    return corrected(this.cells.jobAt({ key, value }).metadata, now) !== undefined
   }
 
   /** Corrects the hold, and one page of delayed jobs, as far as needed. Returns whether it has had work. */
@@ -112,11 +112,11 @@ export class ClockRepair {
     const last = jobs.at(-1)
     let aheadMillis = 0
     for (const job of jobs) {
-      const record = corrected(job.record, tx.nowMillis())
-      if (record === undefined) continue
-      aheadMillis = Math.max(aheadMillis, job.record.ready - record.ready)
-      cells.move(tx, job, record)
+      const metadata = corrected(job.metadata, tx.nowMillis())
+      if (metadata === undefined) continue
+      aheadMillis = Math.max(aheadMillis, job.metadata.ready - metadata.ready)
+      cells.move(tx, job, metadata)
     }
-    return { aheadMillis, next: isMore ? successor(cells.listKey(last!.id, last!.record)) : undefined }
+    return { aheadMillis, next: isMore ? successor(cells.listKey(last!.id, last!.metadata)) : undefined }
   }
 }

@@ -1,17 +1,17 @@
 /**
- * Takes jobs for one worker, and starts their handlers. It works in *rounds*. Each round is one commit, which completes
+ * Takes jobs for one worker, and starts their handlers. It works in dispatches. Each dispatch is one commit, which completes
  * the jobs whose handlers have succeeded, and takes the next jobs.
  *
- * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a round reads nothing that
+ * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a dispatch reads nothing that
  * other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply which
- * jobs it has got. If the round fails, the worker must look for these jobs and requeue them. It also has only one round
- * in flight at a time, so a completion may wait for the round before it.
+ * jobs it has got. If the dispatch fails, the worker must look for these jobs and requeue them. It also has only one dispatch
+ * in flight at a time, so a completion may wait for the dispatch before it.
  *
  * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
  * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
  * a worker does it only if the take may find too few jobs. That gives four states:
  *
- * | state | meaning | its next round |
+ * | state | meaning | its next dispatch |
  * | --- | --- | --- |
  * | `unknown` | The worker has just started, or can't tell whether jobs are left. | takes, and joins the idle workers |
  * | `busy` | The last take got all the jobs that it asked for. | takes without joining |
@@ -19,13 +19,13 @@
  * | `woken` | That wait has ended. | takes, and joins if it asks for several jobs |
  *
  * A take that gets all its jobs leads to `busy`. A take that gets fewer leads to `idle` if it has joined, and else to
- * `unknown`. If the queue's limits allow no job, the round leads to `idle`. A failed take or an ended session leads to
- * `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next round.
+ * `unknown`. If the queue's limits allow no job, the dispatch leads to `idle`. A failed take or an ended session leads to
+ * `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next dispatch.
  * It wakes another worker, because it may have received a wake-up that it can't act on.
  *
- * Every round that takes jobs has the cell with the queue's pause and limits (its *controls*) in its read set. So no
- * job starts once a pause is committed. The round does not fetch that cell. It *assumes* the cell that it saw last, and
- * the commit checks that. While the queue has a limit, a round must read what that limit counts, and the rounds of
+ * Every dispatch that takes jobs has the cell with the queue's pause and limits (its *controls*) in its read set. So no
+ * job starts once a pause is committed. The dispatch does not fetch that cell. It *assumes* the cell that it saw last, and
+ * the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the dispatches of
  * different workers can conflict.
  */
 import * as Cause from "effect/Cause"
@@ -61,7 +61,7 @@ import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
 import type { Running } from "./runWorker.ts"
-import type { SharedSlots } from "./SharedSlots.ts"
+import type { SharedPermits } from "./SharedPermits.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -69,8 +69,8 @@ export interface Dispatched<A, B> {
   readonly cells: JobStates
   readonly limits: JobLimits
   readonly handlers: LeasedHandlers<ActiveJob<A>>
-  /** Set if the worker shares its concurrency with other workers. It needs one *slot* for each job that it takes. */
-  readonly slots: SharedSlots | undefined
+  /** Set if the worker shares its concurrency with other workers. It needs one permit for each job that it takes. */
+  readonly permits: SharedPermits | undefined
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
   readonly open: (
@@ -80,48 +80,48 @@ export interface Dispatched<A, B> {
   ) => ReadonlyArray<ActiveJob<A> | Unreadable>
   /** Completes jobs. Returns the jobs that could not be completed, because they no longer belong to their run. */
   readonly complete: (tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>) => ReadonlyArray<Succeeded<A, B>>
-  /** Ends a run in a transaction of its own, outside the rounds. An interruption means that the worker stops. */
+  /** Ends a run in a transaction of its own, outside the dispatches. An interruption means that the worker stops. */
   readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
 }
 
-/** The plan for one round. */
-interface Round<A, B> {
+/** The plan for one dispatch. */
+interface Dispatch<A, B> {
   readonly session: Sessions.Session
   readonly succeeded: ReadonlyArray<Succeeded<A, B>>
-  /** How many jobs to take. `joinsIdle` says whether the round also joins the idle workers. */
+  /** How many jobs to take. `joinsIdle` says whether the dispatch also joins the idle workers. */
   readonly count: number
   readonly joinsIdle: boolean
   /**
-   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The round puts
+   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The dispatch puts
    * them back into the waiting list, from which the take of the same commit gets them.
    */
   readonly recalls: ReadonlyArray<Key>
-  /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
+  /** How many handlers were running when the dispatch began. The less busy of two idle workers is woken first. */
   readonly running: number
-  /** The worker's old cell among the idle workers, if this round removes it. */
+  /** The worker's old cell among the idle workers, if this dispatch removes it. */
   readonly leaves: Key | undefined
   /**
-   * The start time of the jobs that this round takes. It is in the keys of their entries. The round's first attempt
+   * The start time of the jobs that this dispatch takes. It is in the keys of their entries. The dispatch's first attempt
    * sets it, and later attempts keep it. So the jobs can be found even if the commit's reply is lost.
    */
   started: number | undefined
   /**
-   * Whether the handlers of the taken jobs have started. From then on, a failure of the round must not requeue these
+   * Whether the handlers of the taken jobs have started. From then on, a failure of the dispatch must not requeue these
    * jobs.
    */
   isHandedOver: boolean
 }
 
-/** What a round has committed, apart from the jobs that it took. */
-interface RoundResult<A, B> {
-  /** The succeeded jobs that the round could not complete, because they no longer belong to their run. */
+/** What a dispatch has committed, apart from the jobs that it took. */
+interface DispatchResult<A, B> {
+  /** The succeeded jobs that the dispatch could not complete, because they no longer belong to their run. */
   readonly lost: ReadonlyArray<Succeeded<A, B>>
   /**
-   * The cell that shows that the session exists. `undefined` if the session has ended, or if the round takes no jobs
+   * The cell that shows that the session exists. `undefined` if the session has ended, or if the dispatch takes no jobs
    * and has not read it.
    */
   readonly exists: Cell | undefined
-  /** How many jobs the limits allowed the round to take. */
+  /** How many jobs the limits allowed the dispatch to take. */
   readonly allowed: number
 }
 
@@ -151,10 +151,10 @@ export class Dispatcher<A, B> {
   private state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   private idleKey: Key | undefined
-  /** The session of the last take, and that session's cell. The next round assumes this cell instead of reading it. */
+  /** The session of the last take, and that session's cell. The next dispatch assumes this cell instead of reading it. */
   private known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
   /**
-   * The cell of the queue's controls as the last round saw it, which the next round assumes. `undefined` if there was
+   * The cell of the queue's controls as the last dispatch saw it, which the next dispatch assumes. `undefined` if there was
    * no such cell, and `"limited"` if the queue was paused or had a limit.
    */
   private controls: Cell | undefined | "limited"
@@ -165,8 +165,8 @@ export class Dispatcher<A, B> {
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
   /**
-   * Starts a fiber with the services of the worker. It is no child of a round. So a handler goes on during the grace,
-   * after the rounds have been interrupted.
+   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler goes on during the grace,
+   * after the dispatches have been interrupted.
    */
   private readonly fork: Fork
   /**
@@ -185,24 +185,24 @@ export class Dispatcher<A, B> {
     this.running = running
   }
 
-  /** Runs one round, or waits until there is something to do. The worker repeats this. */
+  /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
-    const { slots } = this.queue
+    const { permits } = this.queue
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, this.concurrency - this.running.size)
-    const free = slots?.reserve(this.notify, wanted) ?? wanted
-    // The worker was woken for a job, but this process has no free slot. Another process may have capacity. So the
-    // worker goes to `busy`, because a round in that state wakes another worker.
+    const free = permits?.reserve(this.notify, wanted) ?? wanted
+    // The worker was woken for a job, but this process has no free permit. Another process may have capacity. So the
+    // worker goes to `busy`, because a dispatch in that state wakes another worker.
     if (wanted > 0 && free === 0 && this.state === "woken") this.state = "busy"
     const mustLeave = this.state === "busy" && this.idleKey !== undefined
     if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
-      if (wanted > 0) slots?.wait(this.notify)
-      else slots?.leave(this.notify)
+      if (wanted > 0) permits?.wait(this.notify)
+      else permits?.leave(this.notify)
       this.changed.closeUnsafe()
       return this.changed.await
     }
-    slots?.leave(this.notify)
-    const round = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
-      this.runRound({
+    permits?.leave(this.notify)
+    const dispatch = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
+      this.runDispatch({
         session,
         succeeded: this.succeeded.splice(0, maxTakenJobs),
         count: free,
@@ -214,35 +214,35 @@ export class Dispatcher<A, B> {
         isHandedOver: false
       })
     )
-    return slots?.during(free, round) ?? round
+    return permits?.during(free, dispatch) ?? dispatch
   })
 
-  private runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
+  private runDispatch(dispatch: Dispatch<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
     // The succeeded jobs whose completion is not known to be committed.
-    let open = round.succeeded
+    let open = dispatch.succeeded
     const committed = versionedOf(
       base.store,
       "worker.take",
-      base.operation("worker.take", (tx) => this.write(tx, round))
+      base.operation("worker.take", (tx) => this.write(tx, dispatch))
     )
     const started = Effect.flatMap(committed, ({ taken, value: { allowed, exists, lost } }) => {
       open = []
       for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
-      if (round.leaves !== undefined) this.idleKey = undefined
-      if (round.count === 0) return Effect.void
-      if (round.recalls.length > 0) {
-        const done = round.recalls.slice(0, allowed)
+      if (dispatch.leaves !== undefined) this.idleKey = undefined
+      if (dispatch.count === 0) return Effect.void
+      if (dispatch.recalls.length > 0) {
+        const done = dispatch.recalls.slice(0, allowed)
         this.recalls = this.recalls.filter((key) => !done.includes(key))
       }
-      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(round.session))
-      if (exists !== undefined) return this.startTaken(round, allowed, exists, taken?.[0])
-      // The session has ended, so the round took nothing. The next round gets a new session.
+      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(dispatch.session))
+      if (exists !== undefined) return this.startTaken(dispatch, allowed, exists, taken?.[0])
+      // The session has ended, so the dispatch took nothing. The next dispatch gets a new session.
       this.state = "unknown"
-      return Sessions.renew(base.store, round.session)
+      return Sessions.renew(base.store, dispatch.session)
     })
-    const undone = Effect.onExit(started, (exit) => (Exit.isSuccess(exit) ? Effect.void : this.undo(round, open, exit)))
-    // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
+    const undone = Effect.onExit(started, (exit) => (Exit.isSuccess(exit) ? Effect.void : this.undo(dispatch, open, exit)))
+    // The completions may be why the dispatch has failed: a result is invalid, or all together are too large. That must
     // not stop the worker. `undo` has ended each of these runs in a transaction of its own, where only the bad run
     // fails.
     return Effect.catch(undone, (error) =>
@@ -250,11 +250,11 @@ export class Dispatcher<A, B> {
     )
   }
 
-  /** The transaction of a round: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
-  private write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
+  /** The transaction of a dispatch: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
+  private write(tx: TxView, dispatch: Dispatch<A, B>): DispatchResult<A, B> {
     const { cells, complete, limits } = this.queue
-    const { count, session, succeeded } = round
-    const started = (round.started ??= startMillis(tx))
+    const { count, session, succeeded } = dispatch
+    const started = (dispatch.started ??= startMillis(tx))
     const isKnown = this.known?.session === session
     if (isKnown && count > 0) assume(tx, session.existsKey, this.known!.exists)
     if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
@@ -267,19 +267,19 @@ export class Dispatcher<A, B> {
     )
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
-    const allowed = exists === undefined ? 0 : this.admit(tx, round)
+    const allowed = exists === undefined ? 0 : this.admit(tx, dispatch)
     if (allowed > 0) {
-      const recalled = cells.stillSetAside(tx, round.recalls.slice(0, allowed))
+      const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
       if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started)
       if (!isKnown) addCleanup(tx, session, cells)
-      // This must be the commit's first take, because `runRound` finds the jobs in `taken[0]`. Waking a worker is a
+      // This must be the commit's first take, because `runDispatch` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
       cells.take(tx, allowed, session.id, started)
       for (const job of recalled) cells.recall(tx, job)
-      if (round.joinsIdle) cells.idleWorkers.join(tx, this.idleKeyOf(round))
+      if (dispatch.joinsIdle) cells.idleWorkers.join(tx, this.idleKeyOf(dispatch))
     }
-    if (round.leaves !== undefined) {
-      cells.idleWorkers.leave(tx, round.leaves)
+    if (dispatch.leaves !== undefined) {
+      cells.idleWorkers.leave(tx, dispatch.leaves)
       // This worker may have been woken for a job that it won't take, so it passes the wake-up on.
       if (exists === undefined || this.state === "busy") cells.idleWorkers.wakeOne(tx)
     }
@@ -290,8 +290,8 @@ export class Dispatcher<A, B> {
     }
   }
 
-  /** Returns how many jobs a round may take. */
-  private admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+  /** Returns how many jobs a dispatch may take. */
+  private admit(tx: TxView, { count, succeeded }: Dispatch<A, B>): number {
     const { limits } = this.queue
     if (!limits.isLimited(tx)) {
       const value = tx.get(limits.controls)
@@ -299,17 +299,17 @@ export class Dispatcher<A, B> {
       return count
     }
     this.controls = "limited"
-    // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
+    // A dispatch that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
     // same commit. The store would take these, too, and their starts would not be recorded.
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
   }
 
-  /** If the queue has a rate limit, records the starts of the jobs that a round will take. */
+  /** If the queue has a rate limit, records the starts of the jobs that a dispatch will take. */
   private recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
     const { cells, limits } = this.queue
     // Jobs that have missed their deadline don't start, so they don't count. Otherwise they would use up the rate
     // limit, and the jobs behind them would miss their deadlines, too.
-    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started)
+    const isInTime = ({ metadata }: StoredJob) => !missesDeadline(metadata, started)
     limits.recordStarts(tx, () => {
       const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { limit: allowed })]
       return Math.min(allowed, jobs.filter(isInTime).length)
@@ -317,27 +317,27 @@ export class Dispatcher<A, B> {
   }
 
   /**
-   * Returns the key of the cell by which a round joins the idle workers. The round's first attempt must have set
+   * Returns the key of the cell by which a dispatch joins the idle workers. The dispatch's first attempt must have set
    * `started`.
    */
-  private idleKeyOf({ running, session, started }: Round<A, B>): Key {
+  private idleKeyOf({ running, session, started }: Dispatch<A, B>): Key {
     return this.queue.cells.idleWorkers.keyOf(running, (this.beganMillis ??= started!), started!, session.id)
   }
 
   /**
-   * Starts the handlers of the jobs that a round has taken, and sets the next state. `taken` is `undefined` if the
+   * Starts the handlers of the jobs that a dispatch has taken, and sets the next state. `taken` is `undefined` if the
    * reply did not list the jobs, as after a lost reply. They are then looked up in the active list.
    */
   private startTaken(
-    round: Round<A, B>,
+    dispatch: Dispatch<A, B>,
     count: number,
     exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, handlers, open } = this.queue
-    const { joinsIdle, session, started } = round
+    const { joinsIdle, session, started } = dispatch
     this.known = { session, exists }
-    if (joinsIdle) this.idleKey = this.idleKeyOf(round)
+    if (joinsIdle) this.idleKey = this.idleKeyOf(dispatch)
     let entries: ReadonlyArray<Item | Entry> = []
     const together = base.operation("worker.open", (tx) => {
       entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
@@ -352,7 +352,7 @@ export class Dispatcher<A, B> {
       )
     const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
-      round.isHandedOver = true
+      dispatch.isHandedOver = true
       this.state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
@@ -372,7 +372,7 @@ export class Dispatcher<A, B> {
     fiber.addObserver((exit) => {
       unsubscribe()
       this.running.delete(fiber)
-      // A success is normally completed by the next round. But while the queue has a limit, rounds can conflict, and
+      // A success is normally completed by the next dispatch. But while the queue has a limit, dispatches can conflict, and
       // would delay the completion. So it gets its own transaction then, as does every failure.
       if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
         this.succeeded.push({ job, result: exit.value })
@@ -383,7 +383,7 @@ export class Dispatcher<A, B> {
         const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
         this.endAlone(job, isByItself ? interruptedByItself : exit)
       }
-      // The next round is triggered in a microtask, so that all handlers that end together share it.
+      // The next dispatch is triggered in a microtask, so that all handlers that end together share it.
       if (!this.willNotify) queueMicrotask(this.notify)
       this.willNotify = true
     })
@@ -418,15 +418,15 @@ export class Dispatcher<A, B> {
   }
 
   /**
-   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next round is then sent in
-   * the same batch as that commit, which saves two round trips. If the round comes too early, it finds nothing, and the
+   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next dispatch is then sent in
+   * the same batch as that commit, which saves two round trips. If the dispatch comes too early, it finds nothing, and the
    * worker is idle again.
    */
   readonly expectJobs = (): void => {
     if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
   }
 
-  /** Has the next rounds take these jobs, which were set aside. */
+  /** Has the next dispatches take these jobs, which were set aside. */
   readonly recall = (keys: ReadonlyArray<Key>): void => {
     this.recalls = keys
     if (keys.length > 0 && this.state === "idle") this.waiter?.interruptUnsafe()
@@ -443,7 +443,7 @@ export class Dispatcher<A, B> {
 
   private idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
     // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next
-    // round reports it.
+    // dispatch reports it.
     const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
     const fiber = (this.waiter = this.fork(ended))
     const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
@@ -455,25 +455,25 @@ export class Dispatcher<A, B> {
   }
 
   /**
-   * Cleans up after a round that has failed or was interrupted. Its commit may or may not have taken effect. So this
-   * requeues the jobs that the round may have taken, and completes the jobs in `open` one by one.
+   * Cleans up after a dispatch that has failed or was interrupted. Its commit may or may not have taken effect. So this
+   * requeues the jobs that the dispatch may have taken, and completes the jobs in `open` one by one.
    */
   private undo(
-    round: Round<A, B>,
+    dispatch: Dispatch<A, B>,
     open: ReadonlyArray<Succeeded<A, B>>,
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<void, never, any> {
     const { base, cells } = this.queue
-    const { count, isHandedOver, session, started } = round
+    const { count, isHandedOver, session, started } = dispatch
     for (const { job, result } of open) {
-      // The round may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
+      // The dispatch may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
       job.isCompleted = true
       this.endAlone(job, Exit.succeed(result))
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
-    // The worker may have a cell among the idle workers from this round or from an earlier round. Both are removed
+    // The worker may have a cell among the idle workers from this dispatch or from an earlier dispatch. Both are removed
     // below.
-    const keys = [this.idleKeyOf(round), this.idleKey ?? []].flat()
+    const keys = [this.idleKeyOf(dispatch), this.idleKey ?? []].flat()
     this.idleKey = undefined
     this.state = "unknown"
     const requeueSome = (max: number) =>
@@ -495,7 +495,7 @@ export class Dispatcher<A, B> {
   }
 
   /**
-   * Stops the dispatcher after its last round. Leaves the idle workers, and waits until all handlers have ended and
+   * Stops the dispatcher after its last dispatch. Leaves the idle workers, and waits until all handlers have ended and
    * their ends are recorded.
    */
   readonly stop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {

@@ -2,7 +2,7 @@
  * Takes waiting jobs, and decodes them for their handlers.
  *
  * There are two ways to take a job. `take` reads the waiting list and makes the jobs active, for `process` and for the
- * clients of a server. A worker instead lets the store move the jobs in its round (`Dispatcher.ts`), and then calls
+ * clients of a server. A worker instead lets the store move the jobs in its dispatch (`Dispatcher.ts`), and then calls
  * `open` to decode them. In both ways, a job that this process can't decode is left to other processes
  * (`SetAsideJobs.ts`).
  */
@@ -16,7 +16,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { waitInQueue } from "../../../stm/run/waits.ts"
 import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import { startMillis } from "../stored/newJob.ts"
 import { unreadableCheckpoint } from "../stored/outputs/checkpoints.ts"
@@ -68,7 +68,7 @@ export class JobTaker<A> {
       waitInQueue(tx, cells)
     }
     if (jobs.length > 0) sweepLater(tx, this.queue.base.store, cells.name)
-    const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
+    const late = jobs.filter(({ metadata }) => missesDeadline(metadata, tx.nowMillis()))
     if (late.length > 0) {
       cells.endLate(tx, firstToDie(tx, late))
       return [{ isPrepared: true }]
@@ -86,14 +86,14 @@ export class JobTaker<A> {
     return jobs.map((job, i) => {
       const read = values[i]!
       if (read._tag === "Failure") return this.leaveUnreadable(tx, job, read.failure)
-      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
-      cells.move(tx, job, record)
-      return this.activeJob(tx, { ...job, record }, read.success, session, undefined)
+      const metadata: JobMetadata = { ...job.metadata, state: "active", session: session.id, started: startMillis(tx) }
+      cells.move(tx, job, metadata)
+      return this.activeJob(tx, { ...job, metadata }, read.success, session, undefined)
     })
   }
 
   /**
-   * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
+   * Decodes the jobs that a worker's dispatch has taken, from their entries in the active list. Leaves out the jobs that
    * were removed since, or have missed their deadline. A job that this process can't decode is set aside for another
    * process.
    */
@@ -116,7 +116,7 @@ export class JobTaker<A> {
     const values = this.queue.base.values.convertAll(found, ({ job }) => this.valueToRun(tx, job))
     // The rate limit has not counted a job that was late when it was taken. So such a job must not start, even if the
     // clock has been set back since. That is why the time of the take counts, too.
-    const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
+    const isLate = ({ metadata }: StoredJob) => missesDeadline(metadata, Math.max(tx.nowMillis(), metadata.started ?? 0))
     const late = found.map(({ job }) => job).filter(isLate)
     if (late.length > 0) cells.endLate(tx, late)
     const opened = found.map(({ cell, job, key }, i) => {
@@ -149,21 +149,21 @@ export class JobTaker<A> {
 
   private activeJob(
     tx: TxView,
-    { id, record }: StoredJob,
+    { id, metadata }: StoredJob,
     value: A,
     session: Sessions.Session,
     entry: Cell | undefined,
-    key = this.queue.cells.listKey(id, record)
+    key = this.queue.cells.listKey(id, metadata)
   ): ActiveJob<A> {
     return {
       id,
       label: labelOf(id),
       session,
       sinceMillis: tx.nowMillis(),
-      started: record.started!,
-      timeoutMillis: record.timeout ?? this.settings.timeoutMillis,
+      started: metadata.started!,
+      timeoutMillis: metadata.timeout ?? this.settings.timeoutMillis,
       value,
-      record,
+      metadata,
       key,
       entry,
       isCompleted: false,

@@ -7,7 +7,7 @@
  * stops, dies, or is late.
  *
  * Every worker checks the queue from time to time, to see whether it must take over or has work as the scheduler. In
- * this file a *round* is such a check, and not the commit in which a worker takes jobs. In a round, a worker also looks
+ * this file a tick is such a check, and not the commit in which a worker takes jobs. In a tick, a worker also looks
  * for jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
  */
 import * as Clock from "effect/Clock"
@@ -51,25 +51,25 @@ const busyIntervalMillis = 250
 
 /**
  * A worker takes over from the scheduler if the first delayed job is overdue by this many milliseconds, and was also
- * the first in its previous round.
+ * the first in its previous tick.
  */
 const maxLateMillis = 1_000
 
-/** What a round has found, and how the worker waits for the next round. */
-interface NextRound {
+/** What a tick has found, and how the worker waits for the next tick. */
+interface NextTick {
   readonly isScheduler: boolean
   /**
    * Whether jobs are waiting. Busy workers then commit all the time, and watching the store would report each of their
-   * commits. So the worker just sleeps until the next round.
+   * commits. So the worker just sleeps until the next tick.
    */
   readonly isBusy: boolean
-  /** The key of the first delayed job's entry. If it differs in the next round, the scheduler is making progress. */
+  /** The key of the first delayed job's entry. If it differs in the next tick, the scheduler is making progress. */
   readonly firstDelayed: Key | undefined
   /** The version of the counter of the jobs that are set aside. */
   readonly setAsideVersion: Version
-  /** The store's time at the round. */
+  /** The store's time at the tick. */
   readonly nowMillis: number
-  /** When the next round begins at the latest. */
+  /** When the next tick begins at the latest. */
   readonly untilMillis: number
 }
 
@@ -80,7 +80,7 @@ const processIntervalMillis = 60_000
 const warningIntervalMillis = 60_000
 
 const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boolean =>
-  one !== undefined && one.session === other?.session && one.slot === other.slot
+  one !== undefined && one.session === other?.session && one.id === other.id
 
 export interface MaintenanceSettings<A = any> {
   readonly onDead: OnDead<A> | undefined
@@ -270,17 +270,17 @@ export class Maintenance {
   }
 
   /**
-   * One round of a worker: takes the role of the scheduler if needed, and does the scheduler's work if the worker has
-   * that role. `isNew` says that this is the worker's first round under this name. `last` is the result of its previous
-   * round.
+   * One tick of a worker: takes the role of the scheduler if needed, and does the scheduler's work if the worker has
+   * that role. `isNew` says that this is the worker's first tick under this name. `last` is the result of its previous
+   * tick.
    */
-  private round(
+  private tick(
     session: Sessions.Session,
     name: WorkerName,
     isNew: boolean,
-    last: NextRound | undefined,
+    last: NextTick | undefined,
     { repair, taker }: { readonly repair: ClockRepair; readonly taker: Taker | undefined }
-  ): Effect.Effect<NextRound, StoreError, any> {
+  ): Effect.Effect<NextTick, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.cells
       const look = yield* this.look()
@@ -288,7 +288,7 @@ export class Maintenance {
       const nowMillis = yield* this.base.now
       repair.notice(seen, nowMillis)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
-      // scheduler doesn't count as late if the first delayed job has changed since the last round.
+      // scheduler doesn't count as late if the first delayed job has changed since the last tick.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const takesOver = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
@@ -317,7 +317,7 @@ export class Maintenance {
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
       const isMore = (isScheduler && (yield* this.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
-      // Plan the next round: at once if work is left, soon while jobs wait, and otherwise after a part of the lease. A
+      // Plan the next tick: at once if work is left, soon while jobs wait, and otherwise after a part of the lease. A
       // worker that stands by also looks again at the moment when the scheduler would count as late.
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
@@ -330,10 +330,10 @@ export class Maintenance {
   }
 
   /**
-   * Waits until the next round. While no jobs are waiting, the wait also ends when the role of the scheduler or the
+   * Waits until the next tick. While no jobs are waiting, the wait also ends when the role of the scheduler or the
    * jobs that are set aside change, and for the scheduler when work is due.
    */
-  private wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextRound, name: WorkerName) {
+  private wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextTick, name: WorkerName) {
     const sleep = Effect.sleep(Math.max(0, untilMillis - nowMillis))
     if (isBusy || untilMillis <= nowMillis) return sleep
     const changed = this.base.operation("due", (tx) => {
@@ -342,7 +342,7 @@ export class Maintenance {
       if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
       if (isScheduler ? !this.isScheduler(tx, name) : this.cells.schedulerOf(tx) === undefined) return
       const next = isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity
-      // The wait is over if the time has come, or if the clock was set back since the round.
+      // The wait is over if the time has come, or if the clock was set back since the tick.
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
       if (next < untilMillis) tx.wakeAt(next)
       throw retry
@@ -351,29 +351,29 @@ export class Maintenance {
     return Effect.raceFirst(changed, sleep)
   }
 
-  /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
+  /** Makes the part of a worker that runs these ticks, as the scheduler or standing by. */
   scheduler(taker?: Taker): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.base
     let name: WorkerName | undefined
-    let next: NextRound | undefined
+    let next: NextTick | undefined
     const repair = new ClockRepair(base, this.cells)
     const [isScheduler, standsBy] = [Latch.makeUnsafe(false), Latch.makeUnsafe(true)]
-    const note = (result: NextRound): void => {
+    const note = (result: NextTick): void => {
       const [opened, closed] = result.isScheduler ? [isScheduler, standsBy] : [standsBy, isScheduler]
       next = result
       closed.closeUnsafe()
       opened.openUnsafe()
     }
-    const round = (last?: NextRound) =>
+    const tick = (last?: NextTick) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
-        if (isNew) name = { session: session.id, slot: session.nextSlot() }
+        if (isNew) name = { session: session.id, id: session.nextSlot() }
         return Effect.map(this.round(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next
       next = undefined
-      return last === undefined ? round() : Effect.andThen(this.wait(last, name!), round(last))
+      return last === undefined ? tick() : Effect.andThen(this.wait(last, name!), tick(last))
     })
     const resign = base.operation("resign", (tx) => {
       if (this.isScheduler(tx, name)) tx.delete(this.cells.scheduler)
@@ -381,7 +381,7 @@ export class Maintenance {
     // Each of these duties runs only while this worker is the scheduler, and is interrupted when it loses that role.
     const duties = [this.relay.run(taker?.expectJobs), ...(this.onDead === undefined ? [] : [this.onDead.run])]
     return {
-      begin: round(),
+      begin: tick(),
       loops: [
         waitAndRun,
         ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),

@@ -15,7 +15,7 @@ import { typeId } from "../../../core/typeId.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 
 /** The error of a handler whose work another release may be able to read. */
 export class UnreadableWork extends Error {
@@ -26,7 +26,7 @@ export class UnreadableWork extends Error {
 const maxTries = 64
 
 /** Returns the `triedBy` of an active job whose handler has failed with `UnreadableWork`. */
-export const withTry = ({ session, triedBy = [] }: JobRecord): JobRecord["triedBy"] =>
+export const withTry = ({ session, triedBy = [] }: JobMetadata): JobMetadata["triedBy"] =>
   triedBy.length < maxTries ? [...new Set([...triedBy, murmur3(session!)])] : undefined
 
 /** Most jobs that one search reads. */
@@ -72,7 +72,7 @@ export class SetAsideJobs {
     tx.prefetch(cells.valueKeys(jobs.filter((job) => job !== undefined)), [])
     const isReadable = base.values.convertAll(
       jobs,
-      (job) => job !== undefined && job.record.triedBy?.includes(murmur3(session)) !== true && this.canRead(tx, job)
+      (job) => job !== undefined && job.metadata.triedBy?.includes(murmur3(session)) !== true && this.canRead(tx, job)
     )
     const keys = all.filter((_, i) => isReadable[i])
     const last = index[(keys.length > 0 ? isReadable.indexOf(true) : index.length) - 1]

@@ -32,7 +32,7 @@ export const countRunOfClient = (
   exit: Exit.Exit<unknown, unknown>
 ): void => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.record))) return
+  if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.metadata))) return
   const millis = tx.nowMillis() - job.started
   tx.onCommit({
     effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, observedOf(job), millis, cause))

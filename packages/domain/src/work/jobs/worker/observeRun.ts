@@ -46,11 +46,11 @@ const maxLoggedCharacters = 1_000
 
 /**
  * What `traceOf` may store: the id of a trace, the id of a span, and whether it is sampled. The lengths are limited so
- * that the record of a job stays small. W3C's ids have 32 and 16 digits.
+ * that the metadata of a job stays small. W3C's ids have 32 and 16 digits.
  */
 export const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
-/** Returns the ids of a fiber's traced span as a string, for the record of a job. */
+/** Returns the ids of a fiber's traced span as a string, for the metadata of a job. */
 export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
   const span = fiber && tracedSpanOf(fiber)
   if (span === undefined) return undefined

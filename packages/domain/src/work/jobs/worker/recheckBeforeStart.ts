@@ -31,18 +31,18 @@ export const recheckBeforeStart = (
   job: ActiveJob<unknown>,
   waitedMillis: number
 ): number | null => {
-  const { group, ready, startBy = Number.MAX_VALUE } = job.record
+  const { group, ready, startBy = Number.MAX_VALUE } = job.metadata
   const behind = group && firstOf(cells, group.key)
   tx.prefetch([job.key, limits.controls, ...(group ? [cells.groups.gateKey(group.key)] : [])], behind ? [behind] : [])
   const stored = cells.jobWithKey(tx, job.key)
-  if (stored === undefined || isDecided(stored.record)) return null
+  if (stored === undefined || isDecided(stored.metadata)) return null
   const { maxActive, rate } = limits.current(tx)
   const gate = group && Gates.read(tx, cells, group.key)
   const isStopped = maxActive === 0 || gate?.isPaused === true || gate?.heldUntil !== undefined
   const hasRate = rate !== undefined || (group !== undefined && Gates.hasRate(tx, cells, group))
-  if (isStopped || missesDeadline(stored.record, tx.nowMillis()) || (hasRate && waitedMillis > maxRatedWaitMillis)) {
+  if (isStopped || missesDeadline(stored.metadata, tx.nowMillis()) || (hasRate && waitedMillis > maxRatedWaitMillis)) {
     job.entry = undefined
-    cells.move(tx, stored, { ...stored.record, postponed: Math.min(ready, tx.nowMillis()) })
+    cells.move(tx, stored, { ...stored.metadata, postponed: Math.min(ready, tx.nowMillis()) })
     return null
   }
   // A call waits to fill its batch. But further jobs may be blocked by this very job, because they are in its group or

@@ -13,7 +13,7 @@ import { patiently } from "../../../stm/run/patiently.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 import { attemptsOf } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobRecord } from "../stored/JobValue.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import { finiteMillis } from "../stored/newJob.ts"
 import { withCheckpoint } from "../stored/outputs/checkpoints.ts"
 import { encodeProgress } from "../stored/outputs/outputCodec.ts"
@@ -47,33 +47,33 @@ export const runOf = <A, B>(
         base.operation(label, (tx): Effect.Effect<C, JobLost> => {
           const stored = cells.jobWithKey(tx, job.key)
           // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
-          const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
+          const isOurs = stored !== undefined && stored.metadata.cancel === undefined && !job.session.isOutdated()
           return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
         })
       )
     )
-  const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobRecord>) =>
+  const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobMetadata>) =>
     whileOurs(label, (tx, stored) => {
       job.entry = undefined
-      cells.move(tx, stored, { ...stored.record, ...fields(tx, stored) })
+      cells.move(tx, stored, { ...stored.metadata, ...fields(tx, stored) })
     })
   return {
     queue: cells.name,
     id: job.id,
-    name: job.record.name,
-    attempts: attemptsOf(job.record),
-    scheduledMillis: job.record.scheduled,
+    name: job.metadata.name,
+    attempts: attemptsOf(job.metadata),
+    scheduledMillis: job.metadata.scheduled,
     complete: (...[result]: ReadonlyArray<unknown>) =>
       failIfLost(Effect.map(inOwnStore(complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
     check: whileOurs("check", () => {}),
-    checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
+    checkpoint: whileOurs("checkpoint", (tx, { id, metadata }) => optionOf(tx, checkpoints, id, metadata.checkpoint)),
     saveCheckpoint: (given) =>
       change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
     progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
     postpone: (delay) =>
       Effect.map(
-        change("postpone", (tx, { record }) => ({
-          postponements: (record.postponements ?? 0) + 1,
+        change("postpone", (tx, { metadata }) => ({
+          postponements: (metadata.postponements ?? 0) + 1,
           postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
           delayedAt: tx.nowMillis()
         })),

@@ -19,7 +19,7 @@ import type { Outages } from "../../../backend/Outages.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { WorkerOptions } from "../types/JobTypes.ts"
-import type { SharedSlots } from "./SharedSlots.ts"
+import type { SharedPermits } from "./SharedPermits.ts"
 
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
@@ -38,7 +38,7 @@ export const WorkerStopping = /* @__PURE__ */ Context.Reference<Latch.Latch>("@w
 
 /** The options of a worker that shares its `concurrency` with those of other stores. */
 export interface SharingOptions extends WorkerOptions {
-  readonly slots?: SharedSlots | undefined
+  readonly permits?: SharedPermits | undefined
 }
 
 /** One of the two parts of a worker: the part that runs jobs, or the scheduler's part. */

@@ -73,7 +73,7 @@ export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: stri
   if (!asked.has(name)) asked.set(name, { next, isFirstYes: stored === undefined && runs })
   if (stored !== undefined) return stored
   // An execution may sleep through one deploy. A second new step that names only the first then finds nothing begun,
-  // although the execution is past both. That shows only here, so stop before a loop repeats it for all its rounds.
+  // although the execution is past both. That shows only here, so stop before a loop repeats it for all its iterations.
   const wrong = runs ? undefined : [...asked].find(([, it]) => it.isFirstYes && it.next.includes(`step ${name}`))
   if (wrong !== undefined)
     return yield* refuse(

@@ -1,7 +1,7 @@
 /**
  * Remembers the signals that a coroutine has received, so that `WorkflowRun.ts` can refuse a second wait for one. Pure.
  *
- * A signal has one value. A loop that waits for it in each round would book one payment again and again, so the run refuses
+ * A signal has one value. A loop that waits for it in each iteration would book one payment again and again, so the run refuses
  * the second wait. Parallel coroutines may each receive a signal once, and so may each attempt of a retry.
  */
 export class ReceivedSignals {
@@ -24,7 +24,7 @@ export class ReceivedSignals {
   }
 
   /**
-   * Records a signal for this attempt and all earlier ones. If a loop contains a retry, its next round begins with
+   * Records a signal for this attempt and all earlier ones. If a loop contains a retry, its next iteration begins with
    * attempt 1 again, and must not receive the signal a second time.
    */
   add(label: string, attempt: number): void {

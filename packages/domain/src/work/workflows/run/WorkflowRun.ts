@@ -288,7 +288,7 @@ export class WorkflowRun implements RunState {
     if (step?.holds !== undefined && !isTimer(name))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
     if (signals.has(label, attempt) && this.history.eventOf(id) === undefined)
-      return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`
+      return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first iteration, and add the index to the later ones, also at the sender. Then deploy, and resume`
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)

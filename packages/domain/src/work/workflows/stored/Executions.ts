@@ -237,8 +237,8 @@ export class Executions {
   private readonly reopen = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
-      const [at, round] = [yield* now, yield* this.entry(ref, "round")]
-      const value = { isUndone: earlier.isUndone ?? !isFailure(result), round: (round?.value ?? 0) + 1 }
+      const [at, generation] = [yield* now, yield* this.entry(ref, "generation")]
+      const value = { isUndone: earlier.isUndone ?? !isFailure(result), generation: (generation?.value ?? 0) + 1 }
       const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
       yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
       yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)

@@ -73,13 +73,13 @@ export interface Values {
    * Set when a parent starts its child again, until the child's next run has cleaned up the journal (`reopen.ts`).
    * `isUndone` says that the parent has undone the child as a whole.
    */
-  readonly reopened: { readonly isUndone: boolean; readonly round: number }
+  readonly reopened: { readonly isUndone: boolean; readonly generation: number }
   /**
-   * The *round* of a child's idempotency keys: a number in these keys that grows when its parent starts it again. The
-   * entry with the name "" has the current round. A step that stays in an older round has an entry of its own, whose
+   * The generation of a child's idempotency keys: a number in these keys that grows when its parent starts it again. The
+   * entry with the name "" has the current generation. A step that stays in an older generation has an entry of its own, whose
    * name is the step's label without the attempt number.
    */
-  readonly round: number
+  readonly generation: number
   /** The `Repair` of the function's last failure, if the execution may go on after it. */
   readonly repair: Repair
   /**
@@ -127,7 +127,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "start",
   "parents",
   "reopened",
-  "round",
+  "generation",
   "repair",
   "undoing",
   "step",

@@ -33,19 +33,19 @@ const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<str
 
 /**
  * Gives the undone steps new idempotency keys. If a step has booked something and was undone, the outside service would
- * answer its old key with the cancelled booking. So the child begins a new *round*, a number that goes into the keys.
- * Each other step that has begun stays in its round, because it may have taken effect.
+ * answer its old key with the cancelled booking. So the child begins a new generation, a number that goes into the keys.
+ * Each other step that has begun stays in its generation, because it may have taken effect.
  */
-const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
+const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void => {
   const { at, value } = journal.get("reopened")!
-  const before = { at, value: journal.get("round")?.value ?? 0 }
+  const before = { at, value: journal.get("generation")?.value ?? 0 }
   const stepsAmong = (labels: Iterable<string>) =>
     new Set([...labels].filter((it) => it.startsWith("step ")).map(choiceOf))
   const renewed = stepsAmong(undone)
   for (const name of stepsAmong([...labelsOf(journal, "step", "begun"), ...journal.paths.flat()]))
-    if (renewed.has(name)) journal.remove("round", labelOf("step", name), "now")
-    else if (!journal.has("round", labelOf("step", name))) journal.put("round", labelOf("step", name), before, "now")
-  journal.put("round", "", { at, value: value.round }, "now")
+    if (renewed.has(name)) journal.remove("generation", labelOf("step", name), "now")
+    else if (!journal.has("generation", labelOf("step", name))) journal.put("generation", labelOf("step", name), before, "now")
+  journal.put("generation", "", { at, value: value.generation }, "now")
 }
 
 /**
@@ -101,7 +101,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   }
   const named = doubts.length === 0 ? [] : withRelatives(journal, answer ?? stay)
   const undone = new Set([...named, ...gone, ...undoing.keys()])
-  if (undone.size > 0) beginRound(journal, undone)
+  if (undone.size > 0) beginGeneration(journal, undone)
   for (const [name, entry] of journal.all("owned"))
     if (gone.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")

@@ -1,6 +1,6 @@
 /**
  * A plain account of the jobs of one history: what the caller has asked for, and what handlers have done. It knows nothing
- * of cells or slots. At each start of a handler it checks that the job may start.
+ * of cells or permits. At each start of a handler it checks that the job may start.
  */
 import type { Child, State } from "../../../../src/work/jobs/DJobs.ts"
 import type { Conditions } from "./Conditions.ts"

@@ -1,6 +1,6 @@
 /**
  * The table "Ids, flows, groups and retention" of docs/internals/JOBS.md as plain objects. It knows no cells, serials or
- * slots. No time passes, so a delay ends only by `retry`, `change`, a debounce or an `at`. A group runs one
+ * permits. No time passes, so a delay ends only by `retry`, `change`, a debounce or an `at`. A group runs one
  * job at a time.
  */
 import type { Added, Child, OnDuplicate, State } from "../../../../src/work/jobs/DJobs.ts"
@@ -49,7 +49,7 @@ const answerOf = ({ isGone, keepsResult, phase, value }: Job): Answer => {
 export class Table {
   /** For each id, its job and perhaps a next one. */
   private readonly byId = new Map<string, Array<Job>>()
-  /** The jobs that have joined a group, in their order. The first of each group has its slot. */
+  /** The jobs that have joined a group, in their order. The first of each group has its permit. */
   private joined: Array<Job> = []
   private links: Array<Link> = []
   private readonly keepsCompleted: boolean
@@ -62,7 +62,7 @@ export class Table {
   newest = (id: string): Job | undefined => this.jobsOf(id).at(-1)
   first = (id: string): Job | undefined => this.jobsOf(id)[0]
   private isPending = (job: Job) => this.links.some(({ parent, seen }) => parent === job && seen === "pending")
-  private hasSlot = (job: Job) => this.joined.find(({ group }) => group === job.group) === job
+  private hasPermit = (job: Job) => this.joined.find(({ group }) => group === job.group) === job
 
   get jobs(): ReadonlyArray<Job> {
     return [...this.byId.values()].flat().filter(({ isGone }) => !isGone)
@@ -71,7 +71,7 @@ export class Table {
   stateOf(job: Job): State {
     if (this.first(job.id) !== job) return "blocked"
     if (job.phase !== "ready") return job.phase as State
-    return this.isPending(job) || (job.group !== undefined && !this.hasSlot(job)) ? "blocked" : "waiting"
+    return this.isPending(job) || (job.group !== undefined && !this.hasPermit(job)) ? "blocked" : "waiting"
   }
 
   seenBy = (id: string) => this.links.filter(({ parent }) => parent === this.first(id)).map(({ seen }) => seen)
@@ -265,7 +265,7 @@ export class Table {
 
   private hasGoneOn(job: Job): boolean {
     const isFollowed = this.newest(job.id) !== job
-    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.hasSlot(job) || isFollowed
+    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.hasPermit(job) || isFollowed
   }
 
   awaitResult(id: string, answer: (answer: Answer) => void): void {

@@ -9,7 +9,7 @@ export type What =
   | ("enters" | "returns" | "throws" | "stops")
   // A run has got a lock.
   | "locks"
-  // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the round.
+  // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the iteration.
   | ("mails" | "skips" | "sleeps" | "wakes")
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")

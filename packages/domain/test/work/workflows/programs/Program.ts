@@ -17,7 +17,7 @@ export type Kind =
   | (typeof workKinds)[number]
   | ("signal" | "sleep" | "fail")
   // A loop of sleeps with the index in their names. A deploy may add a step to it by `patched`.
-  | "rounds"
+  | "iterations"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
@@ -47,7 +47,7 @@ export interface Node {
 
 /**
  * New code has a step before a node, lacks the node, throws before it, or can't read its result. With `patch`, it has a
- * step in each round of each loop of sleeps.
+ * step in each iteration of each loop of sleeps.
  */
 export interface Change {
   readonly kind: "add" | "remove" | "throw" | "retype" | "patch"

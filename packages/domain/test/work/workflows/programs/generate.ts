@@ -60,7 +60,7 @@ class Programs {
 
   /** A deploy will add a step to this loop. */
   withLoop(rest: Node): Node {
-    const loop = this.node("rounds", [], { millis: this.random.pick([1_200, 2_500]) })
+    const loop = this.node("iterations", [], { millis: this.random.pick([1_200, 2_500]) })
     return this.node(this.random.pick(["sequence", "all"]), [loop, rest])
   }
 

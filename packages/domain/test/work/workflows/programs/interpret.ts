@@ -176,9 +176,9 @@ class Run {
     return Effect.as(workflowOf(halts).execute(payload, { discard: true, detached: is(node, "detached") }), "started")
   }
 
-  private rounds({ node, where }: Task): Code {
-    const round = Effect.fnUntraced({ self: this }, function* (i: number) {
-      const name = `${nameOf(node)} round ${i}`
+  private iterations({ node, where }: Task): Code {
+    const iteration = Effect.fnUntraced({ self: this }, function* (i: number) {
+      const name = `${nameOf(node)} iteration ${i}`
       const note = (what: Fact["what"]) => Effect.sync(() => this.ledger.note({ ...where, what, value: name }))
       if (this.change?.kind === "patch") {
         const runs = yield* patched(`mail ${name}`, { before: { sleep: name } })
@@ -188,7 +188,7 @@ class Run {
       yield* DurableClock.sleep({ name, duration: node.millis! })
       yield* note("wakes")
     })
-    return Effect.as(Effect.forEach([1, 2, 3, 4], round), nameOf(node))
+    return Effect.as(Effect.forEach([1, 2, 3, 4], iteration), nameOf(node))
   }
 
   private construct(task: Task): Code {
@@ -211,8 +211,8 @@ class Run {
         return DurableDeferred.await(signalOf(node))
       case "sleep":
         return Effect.as(sleep(), nameOf(node))
-      case "rounds":
-        return this.rounds(task)
+      case "iterations":
+        return this.iterations(task)
       case "fail":
         return Effect.fail("planned failure")
       case "sequence":

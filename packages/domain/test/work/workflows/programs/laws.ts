@@ -101,7 +101,7 @@ const replays: Record<string, Law> = {
       if (other) yield `${named(visit)} gave ${first.value}, and then ${other.value}`
     }
   },
-  *"a patched step runs in no past round, and is skipped in no other"(life) {
+  *"a patched step runs in no past iteration, and is skipped in no other"(life) {
     const before = (what: Event["what"], { at, value }: Event) =>
       life.all(what).some((it) => it.value === value && it.at < at)
     for (const mail of life.all("mails")) if (before("wakes", mail)) yield `${mail.value} is past`
@@ -174,7 +174,7 @@ const repairs: Record<string, Law> = {
       )
         yield value!
   },
-  *"no loop goes on with the outcome of its first round"(life) {
+  *"no loop goes on with the outcome of its first iteration"(life) {
     for (const visit of each(life, "loop")) if (life.has("returns", visit) && !life.has("differs")) yield named(visit)
   },
   *"a lock is held from its first step to its last"(life) {

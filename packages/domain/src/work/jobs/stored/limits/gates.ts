@@ -1,8 +1,8 @@
 /**
  * Enforces the pause, the *hold* (a pause until a time) and the rate limit of one group of jobs. Workers take jobs
  * without knowing of groups, so these controls act earlier: a job of a group enters the waiting list only through the
- * group's *gate*. A job comes to the gate when it has a *slot*: one of the group's `concurrency` rights to run
- * (`groups.ts`). If it may not start, it keeps its slot and is *held*. It is blocked during a pause, and else delayed
+ * group's *gate*. A job comes to the gate when it has a permit: one of the group's `concurrency` rights to run
+ * (`groups.ts`). If it may not start, it keeps its permit and is *held*. It is blocked during a pause, and else delayed
  * until the gate may open. Then it tries the gate again.
  *
  * A gate is one cell, which most groups don't have. Each transaction that lets a job through reads that cell. And a
@@ -10,7 +10,7 @@
  * group starts once a pause is committed.
  *
  * For the rate limit, the gate records when jobs have started. A take can't write that, so a start is recorded only
- * when its run ends. Until then, a waiting or active job is counted through its slot. A job passes only if the starts
+ * when its run ends. Until then, a waiting or active job is counted through its permit. A job passes only if the starts
  * within the last period and the starts still to come are together fewer than `max`. So no period gets more than `max`
  * starts, whenever the workers take these jobs.
  */
@@ -24,9 +24,9 @@ import { fromCounter } from "../../../../core/values/Value.ts"
 import { nowMillisAfter } from "../../../../data/expiry/FutureTimes.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { Rate } from "../../types/JobSchemas.ts"
-import type { Slot } from "../GroupCells.ts"
+import type { Permit } from "../GroupCells.ts"
 import type { JobCells } from "../JobCells.ts"
-import type { Group, JobRecord } from "../JobValue.ts"
+import type { Group, JobMetadata } from "../JobValue.ts"
 import { finiteMillis, startMillis } from "../newJob.ts"
 import { missesDeadline } from "../times/deadlines.ts"
 
@@ -115,10 +115,10 @@ export const hasRate = (tx: TxView, cells: JobCells, group: Group): boolean =>
   rateOf(read(tx, cells, group.key), group) !== undefined
 
 /**
- * Returns the range of the active list in which a slot's job is if it runs. Returns no range if the job became ready
+ * Returns the range of the active list in which a permit's job is if it runs. Returns no range if the job became ready
  * after `millis`, or is neither waiting nor active.
  */
-const runsBefore = (cells: JobCells, { id, place }: Slot, millis: number): ReadonlyArray<Range> =>
+const runsBefore = (cells: JobCells, { id, place }: Permit, millis: number): ReadonlyArray<Range> =>
   place[0] === "waiting" && Math.floor(place[2]) <= millis ? [cells.runsOf(cells.keyAt(id, place))] : []
 
 /** Fetches what the rate limits of these groups read, after their gates were fetched. Most groups have none. */
@@ -131,18 +131,18 @@ export const prefetchRates = (tx: TxView, cells: JobCells, groups: ReadonlyArray
   if (limited.size === 0) return
   tx.prefetch(
     [],
-    Array.from(limited.keys(), (key) => cells.groups.slotRange(key))
+    Array.from(limited.keys(), (key) => cells.groups.permitRange(key))
   )
   tx.prefetch(
     [],
     [...limited].flatMap(([key, begin]) =>
-      cells.groups.slotsOf(tx, key).flatMap((slot) => runsBefore(cells, slot, begin))
+      cells.groups.permitsOf(tx, key).flatMap((permit) => runsBefore(cells, permit, begin))
     )
   )
 }
 
 /** Returns the earliest time at which the rate limit may let a job start, or `undefined` if it does so now. */
-const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: JobRecord): number | undefined => {
+const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, permit }: JobMetadata): number | undefined => {
   const rate = rateOf(gate, group!)
   if (rate === undefined) return undefined
   const now = tx.nowMillis()
@@ -150,9 +150,9 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: 
   const aheadMillis = nowOf(tx, cells, group!.key, gate) - now
   const recorded: Starts = gate.starts?.times.map(([time, count]) => [time - aheadMillis, count]) ?? []
   const others = cells.groups
-    .slotsOf(tx, group!.key)
-    .filter((each) => each.slot !== slot && each.place[0] === "waiting")
-  // Returns until when the limit is reached, if the jobs in the other slots start at the times `unrecorded`.
+    .permitsOf(tx, group!.key)
+    .filter((each) => each.permit !== permit && each.place[0] === "waiting")
+  // Returns until when the limit is reached, if the jobs in the other permits start at the times `unrecorded`.
   const untilWith = (unrecorded: ReadonlyArray<number>): number | undefined => {
     const all: Starts = [...recorded, ...unrecorded.map((time) => [time, 1] as const)]
     let count = 0
@@ -166,11 +166,11 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: 
     [],
     others.flatMap((other) => runsBefore(cells, other, begin))
   )
-  const earliestStart = (other: Slot): number => {
+  const earliestStart = (other: Permit): number => {
     const [runs] = runsBefore(cells, other, begin)
     if (runs === undefined) return Math.min(now, Math.floor(other.place[2]!))
     const [run] = tx.range(runs)
-    return run === undefined ? now : Math.min(now, startOf(cells.jobAt(run).record))
+    return run === undefined ? now : Math.min(now, startOf(cells.jobAt(run).metadata))
   }
   return untilWith(others.map(earliestStart))
 }
@@ -179,28 +179,28 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: 
  * Returns when a run has started. A worker sets `started` before it sends its take, and the job may have become ready
  * only after that. So the later of the two times counts.
  */
-const startOf = ({ ready, started }: JobRecord): number => Math.floor(Math.max(started!, ready))
+const startOf = ({ ready, started }: JobMetadata): number => Math.floor(Math.max(started!, ready))
 
 /** Returns when the hold of a gate ends, by the time of the transaction. */
 export const endOfHold = (tx: TxView, cells: JobCells, group: string, gate: Gate): number | undefined =>
   gate.heldUntil === undefined ? undefined : gate.heldUntil - (nowOf(tx, cells, group, gate) - tx.nowMillis())
 
 /**
- * Lets a job that has a slot try the gate. Returns its record as waiting if the gate is open, and as held otherwise.
+ * Lets a job that has a permit try the gate. Returns its metadata as waiting if the gate is open, and as held otherwise.
  */
-export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord => {
-  // A job that was held gets a new `ready` from `startMillis`, as do the jobs that get a slot after it. So these can't
+export const pass = (tx: TxView, cells: JobCells, given: JobMetadata): JobMetadata => {
+  // A job that was held gets a new `ready` from `startMillis`, as do the jobs that get a permit after it. So these can't
   // sort before it in the waiting list.
-  const record = given.isHeld === undefined ? given : { ...given, isHeld: undefined, ready: startMillis(tx) }
-  const { key } = record.group!
+  const metadata = given.isHeld === undefined ? given : { ...given, isHeld: undefined, ready: startMillis(tx) }
+  const { key } = metadata.group!
   const gate = read(tx, cells, key)
-  const held = { isHeld: true, since: record.since ?? record.ready }
-  if (gate.isPaused === true) return { ...record, ...held, state: "blocked" }
-  const until = endOfHold(tx, cells, key, gate) ?? limitedUntil(tx, cells, gate, record)
-  if (until === undefined) return record
+  const held = { isHeld: true, since: metadata.since ?? metadata.ready }
+  if (gate.isPaused === true) return { ...metadata, ...held, state: "blocked" }
+  const until = endOfHold(tx, cells, key, gate) ?? limitedUntil(tx, cells, gate, metadata)
+  if (until === undefined) return metadata
   // The fraction keeps jobs that are held until the same time in their order.
   return {
-    ...record,
+    ...metadata,
     ...held,
     state: "delayed",
     delayedAt: tx.nowMillis(),
@@ -209,7 +209,7 @@ export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord =
 }
 
 /** Records the start of a run that ends now, if its group has a rate limit. */
-export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void => {
+export const recordStart = (tx: TxView, cells: JobCells, run: JobMetadata): void => {
   // A job that was taken after its deadline never reached a handler, so it does not count as a start.
   if (missesDeadline(run, run.started!)) return
   const group = run.group!

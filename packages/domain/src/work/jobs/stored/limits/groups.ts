@@ -1,15 +1,15 @@
 /**
- * Limits how many jobs of a group run at once. At most `concurrency` jobs of a group have a *slot*, and only these are
+ * Limits how many jobs of a group run at once. At most `concurrency` jobs of a group have a permit, and only these are
  * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
  * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
- * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job,
+ * A job keeps its permit until it is done, also between its attempts. Then it hands the permit to the first blocked job,
  * which goes to the end of the waiting list. So groups are served round-robin.
  *
  * A *next* job is one that was added while a job with the same id ran. It joins its group when it is added. If it gets
- * a slot before that earlier job is done, it keeps the slot and stays blocked.
+ * a permit before that earlier job is done, it keeps the permit and stays blocked.
  *
- * A job with a slot must still pass the group's gate, which applies the group's pause and rate limit (`gates.ts`). A
+ * A job with a permit must still pass the group's gate, which applies the group's pause and rate limit (`gates.ts`). A
  * job that the gate stops is *held*.
  *
  * `join` reads the end of the group's wait queue, and `leave` reads its beginning. So the two conflict only while that
@@ -20,18 +20,18 @@ import { successor } from "../../../../core/keys/Key.ts"
 import { encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
-import type { Slot } from "../GroupCells.ts"
+import type { Permit } from "../GroupCells.ts"
 import type { JobCells } from "../JobCells.ts"
 import { keysAfter, type StoredJob } from "../JobKeys.ts"
-import type { Group, JobRecord } from "../JobValue.ts"
+import type { Group, JobMetadata } from "../JobValue.ts"
 import { startMillis } from "../newJob.ts"
 import * as Gates from "./gates.ts"
 
-/** Most jobs of the first read of a wait queue, when several slots may be free. */
+/** Most jobs of the first read of a wait queue, when several permits may be free. */
 const maxFirstRead = 16
 
 /** The fields of a job that has left its group. */
-export const outside = { position: undefined, slot: undefined, isHeld: undefined, since: undefined }
+export const outside = { position: undefined, permit: undefined, isHeld: undefined, since: undefined }
 
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
 export const firstOf = (cells: JobCells, key: string, limit = 1): Range => ({ ...queueOf(cells, key), limit })
@@ -46,23 +46,23 @@ export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
   const all = [...new Set(groups)]
   return {
     keys: all.map((key) => cells.groups.gateKey(key)),
-    ranges: all.flatMap((key) => [lastOf(cells, key), { ...lastOf(cells, key), limit: 2 }, cells.groups.slotRange(key)])
+    ranges: all.flatMap((key) => [lastOf(cells, key), { ...lastOf(cells, key), limit: 2 }, cells.groups.permitRange(key)])
   }
 }
 
 /** Returns what these jobs read of their groups when they should wait again, for a prefetch. */
-export const readsOfStarts = (cells: JobCells, records: ReadonlyArray<JobRecord>) => {
+export const readsOfStarts = (cells: JobCells, records: ReadonlyArray<JobMetadata>) => {
   const grouped = records.filter(({ group }) => group !== undefined)
   const joins = readsOfJoins(
     cells,
-    grouped.flatMap(({ group, slot }) => (slot === undefined ? [group!.key] : []))
+    grouped.flatMap(({ group, permit }) => (permit === undefined ? [group!.key] : []))
   )
   const held = grouped.flatMap(({ group, isHeld }) => (isHeld === true ? [group!] : []))
   return {
     keys: [...new Set(grouped.map(({ group }) => cells.groups.gateKey(group!.key)))],
     ranges: [
       ...joins.ranges,
-      ...held.flatMap((group) => [firstOf(cells, group.key, firstReadOf(group)), cells.groups.slotRange(group.key)])
+      ...held.flatMap((group) => [firstOf(cells, group.key, firstReadOf(group)), cells.groups.permitRange(group.key)])
     ]
   }
 }
@@ -71,50 +71,50 @@ export const readsOfStarts = (cells: JobCells, records: ReadonlyArray<JobRecord>
 export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
   keys: groups.map(({ key }) => cells.groups.gateKey(key)),
   ranges: groups.flatMap(({ key, rateLimit }) =>
-    rateLimit === undefined ? [firstOf(cells, key)] : [firstOf(cells, key), cells.groups.slotRange(key)]
+    rateLimit === undefined ? [firstOf(cells, key)] : [firstOf(cells, key), cells.groups.permitRange(key)]
   )
 })
 
 /**
- * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits.
- * The lowest limit counts, among the new job and the jobs that have a slot.
+ * Returns the number of a free permit, or `undefined` if the group is full. Jobs of one group may give different limits.
+ * The lowest limit counts, among the new job and the jobs that have a permit.
  *
  * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
  * time that the rate limit allows one start.
  */
-const freeSlot = (taken: ReadonlyArray<Slot>, limit: number): number | undefined => {
+const freePermit = (taken: ReadonlyArray<Permit>, limit: number): number | undefined => {
   if (taken.length >= limit) return undefined
   if (taken.some(({ concurrency, heldSince }) => taken.length >= concurrency || heldSince !== undefined))
     return undefined
-  const gap = taken.findIndex(({ slot }, i) => slot !== i)
+  const gap = taken.findIndex(({ permit }, i) => permit !== i)
   return gap < 0 ? taken.length : gap
 }
 
 /**
- * Lets a job that could start join its group. Returns its record with a slot, or as blocked at the end of the group's
+ * Lets a job that could start join its group. Returns its metadata with a permit, or as blocked at the end of the group's
  * wait queue.
  */
-export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord => {
-  const { concurrency, key } = record.group!
+export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMetadata => {
+  const { concurrency, key } = metadata.group!
   const { keys, ranges } = readsOfJoins(cells, [key])
   tx.prefetch(keys, ranges)
   const range = lastOf(cells, key)
   const [last] = tx.range(range)
-  const slot = last === undefined ? freeSlot(cells.groups.slotsOf(tx, key), concurrency) : undefined
-  if (slot !== undefined) return { ...record, slot }
+  const permit = last === undefined ? freePermit(cells.groups.permitsOf(tx, key), concurrency) : undefined
+  if (permit !== undefined) return { ...metadata, permit }
   const position = last === undefined ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
-  return { ...record, state: "blocked", position }
+  return { ...metadata, state: "blocked", position }
 }
 
-/** Gives a slot to a job of the wait queue. */
-const admit = (tx: TxView, cells: JobCells, job: StoredJob, slot: number): void => {
-  const record = { ...job.record, since: job.record.ready, ready: startMillis(tx), position: undefined, slot }
-  const isNext = record.follows !== undefined
-  cells.replace(tx, job, { ...job, record: isNext ? record : Gates.pass(tx, cells, { ...record, state: "waiting" }) })
+/** Gives a permit to a job of the wait queue. */
+const admit = (tx: TxView, cells: JobCells, job: StoredJob, permit: number): void => {
+  const metadata = { ...job.metadata, since: job.metadata.ready, ready: startMillis(tx), position: undefined, permit }
+  const isNext = metadata.follows !== undefined
+  cells.replace(tx, job, { ...job, metadata: isNext ? metadata : Gates.pass(tx, cells, { ...metadata, state: "waiting" }) })
 }
 
 /**
- * Gives the free slots of a group to the first jobs in its wait queue. The caller has read the beginning of that queue,
+ * Gives the free permits of a group to the first jobs in its wait queue. The caller has read the beginning of that queue,
  * `first`, with the limit `firstLimit`.
  */
 const admitAll = (
@@ -124,24 +124,24 @@ const admitAll = (
   first: ReadonlyArray<StoredJob>,
   firstLimit: number
 ): void => {
-  const free = (limit: number) => freeSlot(cells.groups.slotsOf(tx, key), limit)
+  const free = (limit: number) => freePermit(cells.groups.permitsOf(tx, key), limit)
   for (let [page, limit] = [first, firstLimit]; ;) {
     for (const job of page) {
-      const slot = free(job.record.group!.concurrency)
-      if (slot === undefined) return
-      admit(tx, cells, job, slot)
+      const permit = free(job.metadata.group!.concurrency)
+      if (permit === undefined) return
+      admit(tx, cells, job, permit)
     }
     // The wait queue is empty now. Its counter would stay for ever, at 0.
     if (page.length < limit) return tx.delete(cells.groups.lengthKey(key))
     if (free(Number.POSITIVE_INFINITY) === undefined) return
-    const { id, record } = page.at(-1)!
+    const { id, metadata } = page.at(-1)!
     limit *= 4
-    page = cells.listJobs(tx, "blocked", { ...firstOf(cells, key, limit), start: successor(cells.listKey(id, record)) })
+    page = cells.listJobs(tx, "blocked", { ...firstOf(cells, key, limit), start: successor(cells.listKey(id, metadata)) })
   }
 }
 
 /**
- * Gives the free slots of a group to the first jobs in its wait queue. Called when one of its jobs is no longer held.
+ * Gives the free permits of a group to the first jobs in its wait queue. Called when one of its jobs is no longer held.
  */
 export const fill = (tx: TxView, cells: JobCells, group: Group): void => {
   const limit = firstReadOf(group)
@@ -149,21 +149,21 @@ export const fill = (tx: TxView, cells: JobCells, group: Group): void => {
 }
 
 /**
- * Takes a job out of its group, and gives the free slots to the next blocked jobs. The caller passes `remove`, which
+ * Takes a job out of its group, and gives the free permits to the next blocked jobs. The caller passes `remove`, which
  * deletes or replaces the cells of the job.
  */
 export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job: StoredJob) => void): void => {
-  const { group, isHeld, position, slot, state } = job.record
-  if (group === undefined || (slot ?? position) === undefined) return remove(job)
+  const { group, isHeld, position, permit, state } = job.metadata
+  if (group === undefined || (permit ?? position) === undefined) return remove(job)
   const { keys, ranges } = readsOfEnds(cells, [group])
   tx.prefetch(keys, ranges)
-  if (state === "active") Gates.recordStart(tx, cells, job.record)
+  if (state === "active") Gates.recordStart(tx, cells, job.metadata)
   remove(job)
   const first = cells.listJobs(tx, "blocked", firstOf(cells, group.key))
-  const heir = first[0]?.record.group
-  // Usually the first job in the wait queue has the same concurrency, and simply inherits the slot. The other slots
+  const heir = first[0]?.metadata.group
+  // Usually the first job in the wait queue has the same concurrency, and simply inherits the permit. The other permits
   // need not be read then.
-  const inherits = slot !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
-  if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, slot)
+  const inherits = permit !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
+  if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, permit)
   else admitAll(tx, cells, group.key, first, 1)
 }

@@ -1,6 +1,6 @@
 /**
- * Keeps the failed attempts of each job, each in a cell of its own: `(name, null, "failure", id, index)`. The record of
- * a job has only their number (`logged`). So the record stays small, and a transaction that deletes the job can compute
+ * Keeps the failed attempts of each job, each in a cell of its own: `(name, null, "failure", id, index)`. The metadata of
+ * a job has only their number (`logged`). So the metadata stays small, and a transaction that deletes the job can compute
  * these keys without a read.
  */
 import * as Schema from "effect/Schema"

@@ -1,11 +1,11 @@
 /**
  * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
  *
- * A `used` record is what stays of a deleted job. An *outcome* is the cell for a job whose id a newer job has taken.
+ * A `used` entry is what stays of a deleted job. An *outcome* is the cell for a job whose id a newer job has taken.
  *
  * | output | is in |
  * |---|---|
- * | result | the entry of a completed job, a `used` record, an outcome, and the cell that a parent has for the job |
+ * | result | the entry of a completed job, a `used` entry, an outcome, and the cell that a parent has for the job |
  * | error | the cell of a failure |
  * | checkpoint | the entry of a job |
  */
@@ -53,7 +53,7 @@ export class OutputCells {
   /** Returns the output in a cell of `spans`. */
   get({ key, value }: Item): Output | undefined {
     // The cast is right, because all other cells of `spans` are JSON.
-    const holder = (key.startsWith(this.keys.entries) ? decodeJob(value).record : jsonOf(value)) as Holder
+    const holder = (key.startsWith(this.keys.entries) ? decodeJob(value).metadata : jsonOf(value)) as Holder
     return (holder.queue ?? this.keys.name) === this.keys.name ? holder[this.kind] : undefined
   }
 
@@ -61,6 +61,6 @@ export class OutputCells {
   with({ key, value }: Item, output: Output): Value {
     if (!key.startsWith(this.keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.kind]: output })
     const job = decodeJob(value)
-    return encodeJob({ value: job.value, record: { ...job.record, [this.kind]: output } })
+    return encodeJob({ value: job.value, metadata: { ...job.metadata, [this.kind]: output } })
   }
 }

@@ -10,9 +10,9 @@ import type { Key } from "../../../../core/keys/Key.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import { checkRoomToGrow } from "../../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
-import { maxRecordBytes } from "../JobCells.ts"
+import { maxMetadataBytes } from "../JobCells.ts"
 import { entryOf, type StoredJob } from "../JobKeys.ts"
-import type { JobRecord } from "../JobValue.ts"
+import type { JobMetadata } from "../JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "../newJob.ts"
 import { outputOf, type Outputs } from "./Outputs.ts"
 
@@ -20,14 +20,14 @@ import { outputOf, type Outputs } from "./Outputs.ts"
 const maxCheckpointCharacters = 16_000
 
 /** Returns how many of a job's processes have died since its last new checkpoint. */
-export const crashesInARow = ({ crashes = 0, forgiven = 0 }: JobRecord): number => crashes - forgiven
+export const crashesInARow = ({ crashes = 0, forgiven = 0 }: JobMetadata): number => crashes - forgiven
 
 /**
- * Returns the fields of a job's record after its handler has saved a checkpoint. `key` is that of its entry. Throws
+ * Returns the fields of a job's metadata after its handler has saved a checkpoint. `key` is that of its entry. Throws
  * `StoreError`: `InvalidInput` or `LimitExceeded`.
  */
 export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, key: Key, job: StoredJob, given: C) => {
-  const { id, record } = job
+  const { id, metadata } = job
   if (outputs === undefined)
     throw invalidJobInput(
       `The job ${JSON.stringify(id)} can't save a checkpoint, because its queue has no \`checkpoint\` Schema`
@@ -38,13 +38,13 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
     const subject = `The checkpoint of job ${JSON.stringify(id)} would have`
     throw jobLimitExceeded(subject, "characters", "maxCheckpointCharacters", maxCheckpointCharacters, text.length)
   }
-  checkRoomToGrow(tx, key, entryOf({ ...job, record: { ...record, checkpoint } }), maxRecordBytes)
+  checkRoomToGrow(tx, key, entryOf({ ...job, metadata: { ...metadata, checkpoint } }), maxMetadataBytes)
   // A new checkpoint shows progress, and so resets the counts of crashes, interruptions and postponements. The same
   // checkpoint does not. Otherwise a handler that saves it and then kills its process would run for ever.
-  const isNew = text !== JSON.stringify(record.checkpoint?.value)
-  const interruptions = isNew ? undefined : record.interruptions
-  const postponements = isNew ? undefined : record.postponements
-  return { checkpoint, interruptions, postponements, forgiven: isNew ? record.crashes : record.forgiven }
+  const isNew = text !== JSON.stringify(metadata.checkpoint?.value)
+  const interruptions = isNew ? undefined : metadata.interruptions
+  const postponements = isNew ? undefined : metadata.postponements
+  return { checkpoint, interruptions, postponements, forgiven: isNew ? metadata.crashes : metadata.forgiven }
 }
 
 /**
@@ -54,9 +54,9 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
 export const unreadableCheckpoint = (
   tx: TxView,
   outputs: Outputs<any> | undefined,
-  { id, record }: StoredJob
+  { id, metadata }: StoredJob
 ): StoreError | undefined => {
-  const { checkpoint } = record
+  const { checkpoint } = metadata
   if (checkpoint === undefined) return undefined
   if (outputs !== undefined)
     return Result.getOrUndefined(Result.flip(tryRead(() => outputs.decode(tx, id, checkpoint, "whole"))))

@@ -18,13 +18,13 @@ import type { Failure } from "../../types/JobTypes.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 import { optionOf, type Outputs } from "./Outputs.ts"
 
-/** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
+/** Characters kept of an error's message. The job's metadata has this message, too, so it must be short. */
 const maxMessageCharacters = 500
 
 /** Most characters of the JSON of a typed error. A longer one is kept only as text. */
 const maxErrorCharacters = 8_000
 
-/** What a worker knows of a failure. The other fields come from the job's record. */
+/** What a worker knows of a failure. The other fields come from the job's metadata. */
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
 /** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */

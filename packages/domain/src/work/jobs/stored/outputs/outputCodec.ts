@@ -15,7 +15,7 @@ export type Output = typeof Output.Type
 export const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
 /**
- * Copies JSON. Encoding and decoding both copy, because a caller could otherwise change a cached record by changing its
+ * Copies JSON. Encoding and decoding both copy, because a caller could otherwise change a cached metadata by changing its
  * own object.
  */
 export const copy = (json: Schema.Json): Schema.Json => JSON.parse(JSON.stringify(json)) as Schema.Json

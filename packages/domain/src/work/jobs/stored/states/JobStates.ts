@@ -4,9 +4,9 @@
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  *
  * A *next* job was added while a job with the same id ran, and starts when that job is done. A *serial* is the number
- * that tells the jobs of one id apart. A `used` record is what stays of a deleted job whose id or result is still kept.
+ * that tells the jobs of one id apart. A `used` entry is what stays of a deleted job whose id or result is still kept.
  *
- * A job of a group needs one of the group's *slots* to start, and must then pass the group's *gate*: its pause and rate
+ * A job of a group needs one of the group's permits to start, and must then pass the group's *gate*: its pause and rate
  * limit. A job that the gate stops is *held*. A job is *put off* if its handler has called `run.postpone`, and *set
  * aside* if it is delayed because a process could not read it.
  */
@@ -25,12 +25,12 @@ import {
   isDone,
   isLastAttempt,
   JobCells,
-  maxRecordBytes,
+  maxMetadataBytes,
   maxTimedJobs,
   withoutRun
 } from "../JobCells.ts"
 import { isTaken, type StoredJob, usedUntil } from "../JobKeys.ts"
-import type { Follows, JobRecord } from "../JobValue.ts"
+import type { Follows, JobMetadata } from "../JobValue.ts"
 import * as Gates from "../limits/gates.ts"
 import * as Groups from "../limits/groups.ts"
 import { finiteMillis, optionsOf, startMillis } from "../newJob.ts"
@@ -79,7 +79,7 @@ const unreadableMillis = { min: 1_000, max: 60_000 }
 const removed = { state: "removed" }
 
 /** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
-const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
+const usedMetadataOf = (ended: JobMetadata): JobMetadata | undefined => {
   const { added, finished, keepResult, priority, ready, result, state, uniqueUntil } = ended
   if ((uniqueUntil ?? keepResult) === undefined) return undefined
   if (state !== "completed" && state !== "dead" && state !== "cancelled") return undefined
@@ -115,25 +115,25 @@ export class JobStates extends JobCells {
 
   /**
    * Adds a job that a caller has given, and deletes the job `before` that had its id. Throws `StoreError`:
-   * `LimitExceeded` if the value leaves no room for the record, and what `Flows.link` throws.
+   * `LimitExceeded` if the value leaves no room for the metadata, and what `Flows.link` throws.
    */
   put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void {
-    checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
+    checkRoomToGrow(tx, this.jobs, job.value, maxMetadataBytes)
     if (children === undefined) return this.add(tx, before, job)
-    const serial = before === undefined ? job.record.serial : this.succeed(tx, before)
-    const mayWait = job.record.state === "delayed" || job.record.group !== undefined
+    const serial = before === undefined ? job.metadata.serial : this.succeed(tx, before)
+    const mayWait = job.metadata.state === "delayed" || job.metadata.group !== undefined
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
-    const record = { ...job.record, serial, children: children.jobs.length }
+    const metadata = { ...job.metadata, serial, children: children.jobs.length }
     // Normally the first worker tells the store that deaths must be recorded for `onDead`. But a parent can die with
     // its child before any worker has started, so adding a parent tells the store, too.
     this.onDeadQueue.announce(tx)
-    if (failure === undefined) return this.enter(tx, undefined, { ...job, record }, isPending)
-    const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
+    if (failure === undefined) return this.enter(tx, undefined, { ...job, metadata }, isPending)
+    const dead: JobMetadata = { ...metadata, state: "dead", failure, finished: tx.nowMillis() }
     this.recordDeath(tx, job, dead)
-    this.replace(tx, undefined, { ...job, record: dead })
+    this.replace(tx, undefined, { ...job, metadata: dead })
   }
 
-  private recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
+  private recordDeath(tx: TxView, job: StoredJob, dead: JobMetadata): void {
     if (!this.onDeadQueue.areWanted(tx)) return
     const value = this.getValue(tx, job)
     // Only an incomplete import leaves a job without a value.
@@ -145,39 +145,39 @@ export class JobStates extends JobCells {
    * parents and children. It also replaces a next job with its id, which is older than `given`.
    *
    * If `moves` is set, the job also takes the time of `given`. Otherwise it keeps its time, and its place in its group
-   * if the group stays the same. Throws `StoreError` (`LimitExceeded`) if the value leaves no room for the record.
+   * if the group stays the same. Throws `StoreError` (`LimitExceeded`) if the value leaves no room for the metadata.
    */
   update(tx: TxView, job: StoredJob, given: Given, moves: boolean): void {
-    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
-    const { added, children, delayedAt, group, isHeld, position, ready, since, slot, state, told } = job.record
+    checkRoomToGrow(tx, this.jobs, given.value, maxMetadataBytes)
+    const { added, children, delayedAt, group, isHeld, position, ready, since, permit, state, told } = job.metadata
     const next = this.nextOf(tx, job)
     if (next !== undefined) Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
-    const { lastSerial, serial } = (next ?? job).record
-    const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
-    const record = { ...given.record, added, children, parents, told, serial, lastSerial }
-    // With a lower concurrency, the job may have no right to its slot. It then joins its group anew.
-    const losesSlot = slot !== undefined && (record.group?.concurrency ?? 0) < group!.concurrency
-    if (!moves && !losesSlot && group?.key === record.group?.key) {
-      this.replace(tx, job, { ...given, record: { ...record, state, ready, delayedAt, slot, position, isHeld, since } })
-      if (record.group === undefined || JSON.stringify(group) === JSON.stringify(record.group)) return
+    const { lastSerial, serial } = (next ?? job).metadata
+    const parents = Flows.joinLinks(job.metadata.parents, next?.metadata.parents)
+    const metadata = { ...given.metadata, added, children, parents, told, serial, lastSerial }
+    // With a lower concurrency, the job may have no right to its permit. It then joins its group anew.
+    const losesPermit = permit !== undefined && (metadata.group?.concurrency ?? 0) < group!.concurrency
+    if (!moves && !losesPermit && group?.key === metadata.group?.key) {
+      this.replace(tx, job, { ...given, metadata: { ...metadata, state, ready, delayedAt, permit, position, isHeld, since } })
+      if (metadata.group === undefined || JSON.stringify(group) === JSON.stringify(metadata.group)) return
       // The job has other limits for its group now, which may let jobs start, or hold them back.
-      this.applyGate(tx, record.group.key)
-      return Groups.fill(tx, this, record.group)
+      this.applyGate(tx, metadata.group.key)
+      return Groups.fill(tx, this, metadata.group)
     }
     const kept =
       isHeld === true
         ? { state: "waiting" as const, ready: since! }
         : { state: state === "delayed" ? state : ("waiting" as const), ready, delayedAt }
-    const time = moves ? record : kept
+    const time = moves ? metadata : kept
     // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
     // itself.
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
-    this.enter(tx, undefined, { ...given, record: { ...record, ...time } })
+    this.enter(tx, undefined, { ...given, metadata: { ...metadata, ...time } })
   }
 
   private add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
     if (before === undefined) return this.enter(tx, undefined, job)
-    this.enter(tx, undefined, { ...job, record: { ...job.record, serial: this.succeed(tx, before) } })
+    this.enter(tx, undefined, { ...job, metadata: { ...job.metadata, serial: this.succeed(tx, before) } })
   }
 
   /**
@@ -185,21 +185,21 @@ export class JobStates extends JobCells {
    * outcome of the old job is kept for callers that still wait for it.
    */
   private succeed(tx: TxView, before: StoredJob): number | undefined {
-    if (!isDone(before.record)) return void this.delete(tx, before)
+    if (!isDone(before.metadata)) return void this.delete(tx, before)
     this.drop(tx, before)
-    Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.record))
-    return Outcomes.lastSerialOf(before.record) + 1
+    Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.metadata))
+    return Outcomes.lastSerialOf(before.metadata) + 1
   }
 
   /**
-   * Gives a job a new record, usually with another state. Two things can override that state. A job that was cancelled,
+   * Gives a job a new metadata, usually with another state. Two things can override that state. A job that was cancelled,
    * removed or put off during its run ends as was decided then. A job that should wait is blocked instead, if a child
    * is pending or its group is full.
    */
-  move(tx: TxView, job: StoredJob, record: JobRecord): void {
-    if (isDecided(job.record) && record.state !== job.record.state) this.endAsDecided(tx, job)
-    else if (isDone(record)) JobStates.tellParents(tx, this.end(tx, job, record, true))
-    else this.enter(tx, job, { id: job.id, value: job.value, record })
+  move(tx: TxView, job: StoredJob, metadata: JobMetadata): void {
+    if (isDecided(job.metadata) && metadata.state !== job.metadata.state) this.endAsDecided(tx, job)
+    else if (isDone(metadata)) JobStates.tellParents(tx, this.end(tx, job, metadata, true))
+    else this.enter(tx, job, { id: job.id, value: job.value, metadata })
   }
 
   /**
@@ -211,70 +211,70 @@ export class JobStates extends JobCells {
    * then run again with another id, and so on for ever.
    */
   private enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
-    let { record } = after
-    if (record.state === "delayed" && before?.record.state === "active" && this.givesWay(tx, before)) return
-    if (record.state === "delayed" && before?.record.state === "active")
-      record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
-    else if (record.state === "waiting" && record.delayedAt !== undefined)
-      record = { ...record, delayedAt: undefined, setAside: undefined }
-    // Check for pending children, then join the group. A job that comes back from a run, or has a slot of its group,
+    let { metadata } = after
+    if (metadata.state === "delayed" && before?.metadata.state === "active" && this.givesWay(tx, before)) return
+    if (metadata.state === "delayed" && before?.metadata.state === "active")
+      metadata = { ...metadata, delayedAt: metadata.delayedAt ?? tx.nowMillis() }
+    else if (metadata.state === "waiting" && metadata.delayedAt !== undefined)
+      metadata = { ...metadata, delayedAt: undefined, setAside: undefined }
+    // Check for pending children, then join the group. A job that comes back from a run, or has a permit of its group,
     // has done both before.
-    if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
-      if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
-        record = { ...record, state: "blocked" }
-      else if (record.group !== undefined) record = Groups.join(tx, this, record)
+    if (metadata.state === "waiting" && metadata.permit === undefined && before?.metadata.state !== "active") {
+      if (metadata.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
+        metadata = { ...metadata, state: "blocked" }
+      else if (metadata.group !== undefined) metadata = Groups.join(tx, this, metadata)
     }
-    if (record.follows !== undefined) record = { ...record, state: "blocked" }
-    if (record.slot !== undefined && record.state !== "active") {
-      if (before?.record.state === "active") Gates.recordStart(tx, this, before.record)
-      if (record.state === "waiting") record = Gates.pass(tx, this, record)
+    if (metadata.follows !== undefined) metadata = { ...metadata, state: "blocked" }
+    if (metadata.permit !== undefined && metadata.state !== "active") {
+      if (before?.metadata.state === "active") Gates.recordStart(tx, this, before.metadata)
+      if (metadata.state === "waiting") metadata = Gates.pass(tx, this, metadata)
     }
-    this.replace(tx, before, record === after.record ? after : { ...after, record })
-    // While one of its jobs is held, a group gives out no slots. Now it can again.
-    if (before?.record.isHeld === true && record.isHeld !== true) Groups.fill(tx, this, record.group!)
+    this.replace(tx, before, metadata === after.metadata ? after : { ...after, metadata })
+    // While one of its jobs is held, a group gives out no permits. Now it can again.
+    if (before?.metadata.isHeld === true && metadata.isHeld !== true) Groups.fill(tx, this, metadata.group!)
   }
 
   /** Called after the gate of a group has changed. Lets the jobs that wait or are held try it again. */
   applyGate(tx: TxView, group: string): void {
-    const slots = this.groups.slotsOf(tx, group)
-    const keys = slots.flatMap(({ heldSince, id, place }) =>
+    const permits = this.groups.permitsOf(tx, group)
+    const keys = permits.flatMap(({ heldSince, id, place }) =>
       place[0] === "waiting" || heldSince !== undefined ? [this.keyAt(id, place)] : []
     )
     tx.prefetch(keys, [])
-    const waitedSince = ({ record }: StoredJob) => record.since ?? record.ready
+    const waitedSince = ({ metadata }: StoredJob) => metadata.since ?? metadata.ready
     const jobs = keys
       .flatMap((key) => this.jobWithKey(tx, key) ?? [])
       .toSorted((a, b) => waitedSince(a) - waitedSince(b))
     // First all the jobs are held, and then they try the gate one by one. Otherwise the first job would count the
     // waiting jobs behind it towards the rate limit.
     const held = jobs.map((job) => {
-      const record: JobRecord = { ...job.record, state: "blocked", isHeld: true, since: waitedSince(job) }
-      this.replace(tx, job, { ...job, record })
-      return { ...job, record }
+      const metadata: JobMetadata = { ...job.metadata, state: "blocked", isHeld: true, since: waitedSince(job) }
+      this.replace(tx, job, { ...job, metadata })
+      return { ...job, metadata }
     })
-    for (const [i, job] of held.entries()) this.move(tx, job, { ...jobs[i]!.record, state: "waiting" })
+    for (const [i, job] of held.entries()) this.move(tx, job, { ...jobs[i]!.metadata, state: "waiting" })
   }
 
   /**
-   * Ends a job with its final `record`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
+   * Ends a job with its final `metadata`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
    * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `tellParents`.
    */
-  private end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
-    const { cancel, hasNext } = job.record
-    if (record.state === "dead") this.recordDeath(tx, job, record)
-    const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : record, isKept)
+  private end(tx: TxView, job: StoredJob, metadata: JobMetadata, isKept: boolean): ReadonlyArray<Flows.Settled> {
+    const { cancel, hasNext } = job.metadata
+    if (metadata.state === "dead") this.recordDeath(tx, job, metadata)
+    const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : metadata, isKept)
     Groups.leave(tx, this, job, (leaving) => {
       if (!isKept || hasNext === true) return this.discard(tx, leaving)
-      const told = Flows.toldAfter(record, settled)
-      this.replace(tx, leaving, { ...job, record: { ...record, ...Groups.outside, parents, told } })
+      const told = Flows.toldAfter(metadata, settled)
+      this.replace(tx, leaving, { ...job, metadata: { ...metadata, ...Groups.outside, parents, told } })
     })
     if (hasNext === true) {
-      const outcome = Outcomes.outcomeOf(record)
+      const outcome = Outcomes.outcomeOf(metadata)
       Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
       // A parent normally goes on waiting for a dead child, which may be retried. This job is deleted because a next
       // job has its id, and can't be retried. So its parents wait for the next job instead.
       this.startNext(tx, job, { parents })
-    } else if (!isKept) this.keepId(tx, { ...job, record })
+    } else if (!isKept) this.keepId(tx, { ...job, metadata })
     return settled
   }
 
@@ -294,14 +294,14 @@ export class JobStates extends JobCells {
 
   private discard(tx: TxView, job: StoredJob): void {
     this.erase(tx, job)
-    if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
+    if (job.metadata.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
-  /** Called when a job was deleted. Leaves a `used` record if the id must stay taken, or the result readable. */
+  /** Called when a job was deleted. Leaves a `used` entry if the id must stay taken, or the result readable. */
   private keepId(tx: TxView, job: StoredJob): void {
-    const record = usedRecordOf(job.record)
-    if (record === undefined || usedUntil(record) <= tx.nowMillis()) Outcomes.forget(tx, this, job)
-    else this.replace(tx, undefined, { id: job.id, value: undefined, record })
+    const metadata = usedMetadataOf(job.metadata)
+    if (metadata === undefined || usedUntil(metadata) <= tx.nowMillis()) Outcomes.forget(tx, this, job)
+    else this.replace(tx, undefined, { id: job.id, value: undefined, metadata })
   }
 
   /**
@@ -312,12 +312,12 @@ export class JobStates extends JobCells {
     for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
       const states = new JobStates(queue)
       const parent = states.getJob(tx, id, false)
-      if (parent === undefined || isDone(parent.record)) continue
-      const { record } = parent
+      if (parent === undefined || isDone(parent.metadata)) continue
+      const { metadata } = parent
       const now = tx.nowMillis()
-      if (failure !== undefined) states.move(tx, parent, { ...record, state: "dead", failure, finished: now })
-      else if (record.state === "blocked" && record.position === undefined)
-        states.move(tx, parent, { ...record, state: "waiting", ready: now })
+      if (failure !== undefined) states.move(tx, parent, { ...metadata, state: "dead", failure, finished: now })
+      else if (metadata.state === "blocked" && metadata.position === undefined)
+        states.move(tx, parent, { ...metadata, state: "waiting", ready: now })
     }
   }
 
@@ -327,9 +327,9 @@ export class JobStates extends JobCells {
     const settled: Array<Flows.Settled> = []
     for (const { job, result } of completions) {
       const ended = { state: "completed", session: undefined, checkpoint: undefined, finished, result } as const
-      const record = { ...job.record, ...ended }
-      if (isDecided(job.record)) this.endAsDecided(tx, job)
-      else settled.push(...this.end(tx, job, record, isKept))
+      const metadata = { ...job.metadata, ...ended }
+      if (isDecided(job.metadata)) this.endAsDecided(tx, job)
+      else settled.push(...this.end(tx, job, metadata, isKept))
     }
     JobStates.tellParents(tx, settled)
   }
@@ -344,13 +344,13 @@ export class JobStates extends JobCells {
    * Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more.
    */
   prefetchEnds(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
-    const records = jobs.map(({ record }) => record)
+    const records = jobs.map(({ metadata }) => metadata)
     const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
-    const followed = jobs.filter(({ record }) => record.hasNext === true)
+    const followed = jobs.filter(({ metadata }) => metadata.hasNext === true)
     if (linked.length + followed.length === 0) return
     const { keys, ranges } = Flows.readsOfEnds(linked)
     const locators = followed.map(({ id }) => this.next + encodePart(id))
-    const groups = linked.flatMap(({ group, position, slot }) => ((slot ?? position) === undefined ? [] : [group!]))
+    const groups = linked.flatMap(({ group, position, permit }) => ((permit ?? position) === undefined ? [] : [group!]))
     const ofGroups = Groups.readsOfEnds(this, groups)
     tx.prefetch([...keys, ...locators, ...ofGroups.keys], [...ranges, ...ofGroups.ranges])
     Gates.prefetchRates(tx, this, groups)
@@ -359,17 +359,17 @@ export class JobStates extends JobCells {
 
   /** Fetches what these jobs read of their groups, children and schedules when they start, in one round trip. */
   prefetchStarts(tx: TxView, jobs: ReadonlyArray<StoredJob>): void {
-    const entering = jobs.filter(({ record }) => record.slot === undefined)
+    const entering = jobs.filter(({ metadata }) => metadata.permit === undefined)
     const ofGroups = Groups.readsOfStarts(
       this,
-      jobs.map(({ record }) => record)
+      jobs.map(({ metadata }) => metadata)
     )
-    const parents = entering.filter(({ record }) => record.children !== undefined)
+    const parents = entering.filter(({ metadata }) => metadata.children !== undefined)
     tx.prefetch(
       [
         ...jobs.flatMap((job) => this.lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
-        ...this.valueKeys(jobs.filter(({ record }) => record.schedule !== undefined)),
-        ...Flows.readsOfRetries(jobs.map(({ record }) => record)),
+        ...this.valueKeys(jobs.filter(({ metadata }) => metadata.schedule !== undefined)),
+        ...Flows.readsOfRetries(jobs.map(({ metadata }) => metadata)),
         ...ofGroups.keys
       ],
       [...ofGroups.ranges, ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))]
@@ -377,7 +377,7 @@ export class JobStates extends JobCells {
     Gates.prefetchRates(
       tx,
       this,
-      jobs.flatMap(({ record }) => (record.slot === undefined ? [] : [record.group!]))
+      jobs.flatMap(({ metadata }) => (metadata.permit === undefined ? [] : [metadata.group!]))
     )
   }
 
@@ -388,13 +388,13 @@ export class JobStates extends JobCells {
    * until its run ends.
    */
   cancel(tx: TxView, job: StoredJob): void {
-    this.stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
+    this.stop(tx, job, { ...job.metadata, cancel: job.metadata.cancel ?? "cancelled" })
   }
 
   /** Implements `remove` of the queue. An active job is only marked, and is deleted when its run ends. */
   remove(tx: TxView, job: StoredJob): void {
-    if (job.record.state !== "active") return this.delete(tx, job)
-    this.stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
+    if (job.metadata.state !== "active") return this.delete(tx, job)
+    this.stop(tx, job, { ...job.metadata, cancel: "removed", uniqueUntil: undefined })
   }
 
   /**
@@ -403,19 +403,19 @@ export class JobStates extends JobCells {
    * of that earlier job.
    */
   stopAlone(tx: TxView, job: StoredJob, cancel: "cancelled" | "removed"): void {
-    const { follows, hasNext, state, uniqueUntil } = job.record
+    const { follows, hasNext, state, uniqueUntil } = job.metadata
     if (follows === undefined && hasNext !== true)
       return cancel === "removed" ? this.remove(tx, job) : this.cancel(tx, job)
-    const record = { ...job.record, cancel, uniqueUntil: cancel === "removed" ? undefined : uniqueUntil }
-    if (state === "active" || follows !== undefined) this.replace(tx, job, { ...job, record })
-    else this.endAsDecided(tx, { ...job, record })
+    const metadata = { ...job.metadata, cancel, uniqueUntil: cancel === "removed" ? undefined : uniqueUntil }
+    if (state === "active" || follows !== undefined) this.replace(tx, job, { ...job, metadata })
+    else this.endAsDecided(tx, { ...job, metadata })
   }
 
-  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
+  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobMetadata): void {
     const next = this.dropNext(tx, job, { state: marked.cancel! })
-    const record = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.record) }
-    if (record.state === "active") this.replace(tx, job, { ...job, record })
-    else this.endAsDecided(tx, { ...job, record })
+    const metadata = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.metadata) }
+    if (metadata.state === "active") this.replace(tx, job, { ...job, metadata })
+    else this.endAsDecided(tx, { ...job, metadata })
   }
 
   /**
@@ -423,15 +423,15 @@ export class JobStates extends JobCells {
    * run does not count as an attempt.
    */
   private endAsDecided(tx: TxView, job: StoredJob): void {
-    const { cancel, postponed, ...record } = withoutRun(job.record)
+    const { cancel, postponed, ...metadata } = withoutRun(job.metadata)
     const now = tx.nowMillis()
     if (cancel !== undefined) {
-      const { progress } = job.record
-      const ended: JobRecord = { ...record, progress, state: "cancelled", finished: now }
+      const { progress } = job.metadata
+      const ended: JobMetadata = { ...metadata, progress, state: "cancelled", finished: now }
       return JobStates.tellParents(tx, this.end(tx, job, ended, cancel === "cancelled"))
     }
     const ready = postponed!
-    this.enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })
+    this.enter(tx, job, { ...job, metadata: { ...metadata, state: ready > now ? "delayed" : "waiting", ready } })
   }
 
   // The next job with an id ------------------------------------------------------------------------------------------
@@ -442,33 +442,33 @@ export class JobStates extends JobCells {
    */
   putNext(tx: TxView, first: StoredJob, given: Given, isDebounced = false): void {
     const before = this.nextOf(tx, first)
-    const was = before?.record.follows
+    const was = before?.metadata.follows
     const follows: Follows = {
-      isDelayed: given.record.state === "delayed" || undefined,
+      isDelayed: given.metadata.state === "delayed" || undefined,
       isDebounced: isDebounced || was?.isDebounced
     }
-    const record = { ...given.record, follows, serial: Outcomes.lastSerialOf(first.record) + 1 }
+    const metadata = { ...given.metadata, follows, serial: Outcomes.lastSerialOf(first.metadata) + 1 }
     const moves = isDebounced || (follows.isDelayed ?? was?.isDelayed ?? false)
-    if (before !== undefined) return this.update(tx, before, { ...given, record }, moves)
-    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
-    this.replace(tx, first, { ...first, record: { ...first.record, hasNext: true } })
-    this.enter(tx, undefined, { ...given, record })
+    if (before !== undefined) return this.update(tx, before, { ...given, metadata }, moves)
+    checkRoomToGrow(tx, this.jobs, given.value, maxMetadataBytes)
+    this.replace(tx, first, { ...first, metadata: { ...first.metadata, hasNext: true } })
+    this.enter(tx, undefined, { ...given, metadata })
   }
 
   /** Lets the next job of a deleted job start. It inherits the `parents` and `children` that are given. */
-  private startNext(tx: TxView, job: StoredJob, { children, parents }: Pick<JobRecord, "children" | "parents">): void {
+  private startNext(tx: TxView, job: StoredJob, { children, parents }: Pick<JobMetadata, "children" | "parents">): void {
     const next = this.nextOf(tx, job)
     if (next === undefined) return
-    const { follows, ...rest } = next.record
-    const record = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
-    if (record.cancel !== undefined) {
-      this.replace(tx, next, { ...next, record })
-      return this.endAsDecided(tx, { ...next, record })
+    const { follows, ...rest } = next.metadata
+    const metadata = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
+    if (metadata.cancel !== undefined) {
+      this.replace(tx, next, { ...next, metadata })
+      return this.endAsDecided(tx, { ...next, metadata })
     }
-    // A job with a position is in the wait queue of its group, and stays blocked until it gets a slot.
-    if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
-    const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
-    this.enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
+    // A job with a position is in the wait queue of its group, and stays blocked until it gets a permit.
+    if (metadata.position !== undefined) return this.replace(tx, next, { ...next, metadata })
+    const isDelayed = follows?.isDelayed === true && Math.floor(metadata.ready) > tx.nowMillis()
+    this.enter(tx, next, { ...next, metadata: { ...metadata, state: isDelayed ? "delayed" : "waiting" } }, false)
   }
 
   /** Deletes the next job with this job's id, and tells its group and its parents. Returns that job. */
@@ -487,10 +487,10 @@ export class JobStates extends JobCells {
    * Returns whether the job was replaced.
    */
   private givesWay(tx: TxView, job: StoredJob): boolean {
-    const next = this.nextOf(tx, job)?.record
+    const next = this.nextOf(tx, job)?.metadata
     if (next?.follows?.isDebounced !== true || next.cancel !== undefined) return false
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
-    this.startNext(tx, job, job.record)
+    this.startNext(tx, job, job.metadata)
     return true
   }
 
@@ -502,8 +502,8 @@ export class JobStates extends JobCells {
    * whether it has changed the previous job, by giving it a last attempt.
    */
   private runSchedule(tx: TxView, job: StoredJob): boolean {
-    const { ready } = job.record
-    const before = job.record.schedule!
+    const { ready } = job.metadata
+    const before = job.metadata.schedule!
     const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
     const isBusy = ready >= oldest && this.isBusy(tx, job)
     const failing = isBusy ? this.giveLastAttempt(tx, this.lastOf(job)!) : undefined
@@ -517,7 +517,7 @@ export class JobStates extends JobCells {
     const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
     const next = unlessEnded(schedule, timeAfter(schedule, after))
     if (next === undefined) this.delete(tx, job)
-    else this.move(tx, job, { ...job.record, ready: next, schedule })
+    else this.move(tx, job, { ...job.metadata, ready: next, schedule })
     return failing !== undefined
   }
 
@@ -530,15 +530,15 @@ export class JobStates extends JobCells {
     // Read the job's entry only if it has a first failure. A worker may be rewriting that entry all the time, so the
     // read is likely to conflict.
     const last = tx.get(this.failures.keyOf(id, 1)) && this.getJob(tx, id, false)
-    if (last === undefined || (last.record.parents?.length ?? 0) >= Flows.maxParents) return undefined
-    const record = { ...last.record, isLastAttempt: true }
-    if (record.state === "delayed") this.move(tx, last, { ...record, state: "waiting", ready: tx.nowMillis() })
-    else this.replace(tx, last, { ...last, record })
+    if (last === undefined || (last.metadata.parents?.length ?? 0) >= Flows.maxParents) return undefined
+    const metadata = { ...last.metadata, isLastAttempt: true }
+    if (metadata.state === "delayed") this.move(tx, last, { ...metadata, state: "waiting", ready: tx.nowMillis() })
+    else this.replace(tx, last, { ...last, metadata })
     return { jobs: [{ queue: this.name, id }], onFailure: "continue" }
   }
 
   /** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
-  private lastOf({ id, record: { schedule } }: StoredJob): string | undefined {
+  private lastOf({ id, metadata: { schedule } }: StoredJob): string | undefined {
     if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
     return scheduledId(id, schedule.last)
   }
@@ -556,18 +556,18 @@ export class JobStates extends JobCells {
   /** Adds the job for a time of a schedule. It starts `after` the last job, if that is given. */
   private addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
     const id = scheduledId(schedule.id, ready)
-    const { startWithin } = schedule.record.schedule!
+    const { startWithin } = schedule.metadata.schedule!
     const times = { ready, scheduled: ready, startWithin, startBy: startWithin && finiteMillis(ready + startWithin) }
-    const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ...times }
+    const metadata: JobMetadata = { ...optionsOf(schedule.metadata), state: "waiting", added: tx.nowMillis(), ...times }
     const value = this.getValue(tx, schedule)
     // Only an incomplete import leaves a schedule without a value.
     if (value === undefined) return
-    const job = { id, record, value }
+    const job = { id, metadata, value }
     const before = this.getJob(tx, id)
     // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
     // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
-    if (before?.record.state === "active") this.putNext(tx, before, job)
-    else if (before === undefined || isDone(before.record)) this.put(tx, before, job, after)
+    if (before?.metadata.state === "active") this.putNext(tx, before, job)
+    else if (before === undefined || isDone(before.metadata)) this.put(tx, before, job, after)
   }
 
   // States -----------------------------------------------------------------------------------------------------------
@@ -579,15 +579,15 @@ export class JobStates extends JobCells {
     skipsSchedules = false
   ): { readonly count: number; readonly isMore: boolean } {
     const { isMore, jobs } = dueJobs(tx, this, max, skipsSchedules)
-    if (jobs.length > 1 || jobs[0]?.record.isHeld === true) this.prefetchStarts(tx, jobs)
+    if (jobs.length > 1 || jobs[0]?.metadata.isHeld === true) this.prefetchStarts(tx, jobs)
     for (const [i, job] of jobs.entries()) {
-      if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
-      // The last job of the schedule may be among the remaining jobs of this batch, with a record that is outdated now.
+      if (job.metadata.schedule === undefined) this.move(tx, job, { ...job.metadata, state: "waiting" })
+      // The last job of the schedule may be among the remaining jobs of this batch, with a metadata that is outdated now.
       else if (this.runSchedule(tx, job)) return { count: i + 1, isMore: true }
       // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
       // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
       // stops.
-      if (job.record.cancel !== undefined) return { count: i + 1, isMore: true }
+      if (job.metadata.cancel !== undefined) return { count: i + 1, isMore: true }
     }
     return { count: jobs.length, isMore }
   }
@@ -598,49 +598,49 @@ export class JobStates extends JobCells {
    * stays as it is.
    */
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
-    const { added, children, hasNext, lastSerial, logged, schedule, serial, slot, trace, uniqueUntil, valueBytes } =
-      job.record
-    if (job.record.state === "active")
-      return this.move(tx, job, { ...job.record, postponed: ready, delayedAt: tx.nowMillis() })
+    const { added, children, hasNext, lastSerial, logged, schedule, serial, permit, trace, uniqueUntil, valueBytes } =
+      job.metadata
+    if (job.metadata.state === "active")
+      return this.move(tx, job, { ...job.metadata, postponed: ready, delayedAt: tx.nowMillis() })
     if (schedule === undefined) {
-      const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
+      const kept = { added, uniqueUntil, hasNext, permit, children, logged, trace, serial, lastSerial, valueBytes }
       const links = this.recallParents(tx, job)
-      const { checkpoint, scheduled } = job.record
+      const { checkpoint, scheduled } = job.metadata
       const again = { checkpoint, scheduled, state: "waiting", ready, retried: ready } as const
-      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, ...again })
+      return this.move(tx, job, { ...optionsOf(job.metadata), ...kept, ...links, ...again })
     }
     const isBusy = this.isBusy(tx, job)
     this.addScheduled(tx, job, ready)
-    if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
+    if (!isBusy) this.move(tx, job, { ...job.metadata, schedule: { ...schedule, last: ready, skipped: undefined } })
   }
 
   /**
    * Called when a job is retried. Its parents were already told how it ended, and this makes them wait for it again.
-   * That is too late for a parent that is waiting or active, has a slot of its group, or has completed. Returns the
+   * That is too late for a parent that is waiting or active, has a permit of its group, or has completed. Returns the
    * job's new `parents` and `told`.
    */
-  private recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
+  private recallParents(tx: TxView, { id, metadata }: StoredJob): Pick<JobMetadata, "parents" | "told"> {
     const child = { queue: this.name, id }
-    const told = (record.told ?? []).filter((link) => Flows.hasOutcome(tx, link, child))
+    const told = (metadata.told ?? []).filter((link) => Flows.hasOutcome(tx, link, child))
     const recalled = told.filter((link) => {
       const states = new JobStates(link.queue)
       const parent = states.getJob(tx, link.id, false)
       if (parent === undefined) return false
-      const { hasNext, position, scheduled, slot, state } = parent.record
+      const { hasNext, position, scheduled, permit, state } = parent.metadata
       // This parent was added by a schedule, and had to wait only for the last attempt of its predecessor
       // (`giveLastAttempt`). If it waited for a retry, too, the schedule would stall.
       if (scheduled !== undefined) return false
-      if (isTaken(state) || state === "completed" || slot !== undefined || hasNext === true) return false
+      if (isTaken(state) || state === "completed" || permit !== undefined || hasNext === true) return false
       Flows.reopen(tx, link, child)
-      // In the wait queue of its group, the parent would get a slot and start. It joins again after its children.
+      // In the wait queue of its group, the parent would get a permit and start. It joins again after its children.
       if (position !== undefined) {
-        const blocked = { ...parent, record: { ...parent.record, position: undefined } }
+        const blocked = { ...parent, metadata: { ...parent.metadata, position: undefined } }
         Groups.leave(tx, states, parent, (leaving) => states.replace(tx, leaving, blocked))
       }
       return true
     })
     const others = told.filter((link) => !recalled.includes(link))
-    return { parents: Flows.joinLinks(record.parents, recalled), told: Flows.joinLinks(others) }
+    return { parents: Flows.joinLinks(metadata.parents, recalled), told: Flows.joinLinks(others) }
   }
 
   /**
@@ -651,9 +651,9 @@ export class JobStates extends JobCells {
   delayUnreadable(tx: TxView, job: StoredJob): void {
     const now = tx.nowMillis()
     const { max, min } = unreadableMillis
-    const wait = Math.min(max, Math.max(min, (now - job.record.added) / 4))
-    const delay = { ready: now + wait, delayedAt: now, setAside: job.record.ready }
-    this.move(tx, job, { ...withoutRun(job.record), ...delay, state: "delayed" })
+    const wait = Math.min(max, Math.max(min, (now - job.metadata.added) / 4))
+    const delay = { ready: now + wait, delayedAt: now, setAside: job.metadata.ready }
+    this.move(tx, job, { ...withoutRun(job.metadata), ...delay, state: "delayed" })
   }
 
   /** Returns those of the jobs with these entries that are still set aside. */
@@ -662,7 +662,7 @@ export class JobStates extends JobCells {
     tx.prefetch(keys, [])
     const jobs = keys
       .flatMap((key) => this.jobWithKey(tx, key) ?? [])
-      .filter(({ record }) => record.setAside !== undefined)
+      .filter(({ metadata }) => metadata.setAside !== undefined)
     this.prefetchStarts(tx, jobs)
     return jobs
   }
@@ -672,19 +672,19 @@ export class JobStates extends JobCells {
    * commit, or a process that can't read it may get it again.
    */
   recall(tx: TxView, job: StoredJob): void {
-    this.move(tx, job, { ...job.record, state: "waiting", ready: job.record.setAside! })
+    this.move(tx, job, { ...job.metadata, state: "waiting", ready: job.metadata.setAside! })
   }
 
   /** Ends jobs that a worker was about to run, because they have missed their deadlines. */
   endLate(tx: TxView, late: ReadonlyArray<StoredJob>): void {
-    const keys = late.map(({ id, record }) => this.listKey(id, record))
+    const keys = late.map(({ id, metadata }) => this.listKey(id, metadata))
     tx.prefetch(keys, [])
     this.prefetchEnds(tx, late)
     for (const key of keys) {
       const job = this.jobWithKey(tx, key)
       if (job === undefined) continue
-      const failure = missedDeadline(job.record)
-      this.move(tx, job, { ...withoutRun(job.record), state: "dead", failure, finished: tx.nowMillis() })
+      const failure = missedDeadline(job.metadata)
+      this.move(tx, job, { ...withoutRun(job.metadata), state: "dead", failure, finished: tx.nowMillis() })
     }
   }
 
@@ -700,32 +700,32 @@ export class JobStates extends JobCells {
     job: StoredJob,
     reason: Reason,
     backoffMillis: number | undefined,
-    triedBy?: JobRecord["triedBy"]
+    triedBy?: JobMetadata["triedBy"]
   ): boolean {
     const now = tx.nowMillis()
-    const { failures = 0, firstFailed = reason.finished } = job.record
+    const { failures = 0, firstFailed = reason.finished } = job.metadata
     const counted = { failures: failures + 1, firstFailed, triedBy }
     const ready = finiteMillis(now + (backoffMillis ?? 0))
-    const isDead = backoffMillis === undefined || job.record.isLastAttempt === true || missesDeadline(job.record, ready)
+    const isDead = backoffMillis === undefined || job.metadata.isLastAttempt === true || missesDeadline(job.metadata, ready)
     if (isDead) this.endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
     else if (backoffMillis === 0) this.endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
     else
-      this.endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.record.ready })
+      this.endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.metadata.ready })
     return isDead
   }
 
   /** Ends a run that has failed or crashed, and logs why. */
-  private endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobRecord>): void {
-    const { id, record } = job
-    const logged = (record.logged ?? 0) + 1
-    this.move(tx, job, { ...withoutRun(record), ...fields, failure: reason.message, logged })
-    if (isDecided(record)) return
-    const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
-    const after = record.hasNext === true ? this.getJob(tx, id, false) : undefined
-    if (after === undefined || after.record.serial === record.serial) return this.failures.set(tx, id, logged, failure)
+  private endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobMetadata>): void {
+    const { id, metadata } = job
+    const logged = (metadata.logged ?? 0) + 1
+    this.move(tx, job, { ...withoutRun(metadata), ...fields, failure: reason.message, logged })
+    if (isDecided(metadata)) return
+    const failure = { attempt: attemptsOf(metadata), started: metadata.started!, session: metadata.session!, ...reason }
+    const after = metadata.hasNext === true ? this.getJob(tx, id, false) : undefined
+    if (after === undefined || after.metadata.serial === metadata.serial) return this.failures.set(tx, id, logged, failure)
     // The next job with its id has replaced the job. The failure is logged under the new job, because it would
     // otherwise leave no trace.
-    this.replace(tx, after, { ...after, record: { ...after.record, logged: 1 } })
+    this.replace(tx, after, { ...after, metadata: { ...after.metadata, logged: 1 } })
     this.failures.set(tx, id, 1, failure)
   }
 
@@ -733,7 +733,7 @@ export class JobStates extends JobCells {
    * Undoes the take of a job that no handler has seen, or whose worker stops. The job waits again at its old position.
    */
   undoTake(tx: TxView, job: StoredJob): void {
-    this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
+    this.move(tx, job, { ...withoutRun(job.metadata), state: "waiting" })
   }
 
   /**
@@ -743,11 +743,11 @@ export class JobStates extends JobCells {
    * interruptions it is delayed, which lets all other jobs pass.
    */
   endInterrupted(tx: TxView, job: StoredJob): void {
-    if (isDecided(job.record)) return this.undoTake(tx, job)
-    const interruptions = (job.record.interruptions ?? 0) + 1
+    if (isDecided(job.metadata)) return this.undoTake(tx, job)
+    const interruptions = (job.metadata.interruptions ?? 0) + 1
     const backoff = backoffAfterInterruption(interruptions)
-    const ready = interruptions === 1 ? job.record.ready : startMillis(tx) + backoff
-    this.move(tx, job, { ...withoutRun(job.record), interruptions, ready, state: backoff > 0 ? "delayed" : "waiting" })
+    const ready = interruptions === 1 ? job.metadata.ready : startMillis(tx) + backoff
+    this.move(tx, job, { ...withoutRun(job.metadata), interruptions, ready, state: backoff > 0 ? "delayed" : "waiting" })
   }
 
   /**
@@ -762,7 +762,7 @@ export class JobStates extends JobCells {
     const jobs = keys.flatMap((key) => this.jobWithKey(tx, key) ?? [])
     this.prefetchEnds(
       tx,
-      jobs.filter(({ record }) => record.group !== undefined)
+      jobs.filter(({ metadata }) => metadata.group !== undefined)
     )
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
@@ -785,16 +785,16 @@ export class JobStates extends JobCells {
   private endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
     const reporter = reporterOf(tx)
     if (jobs.length > 0) tx.onCommit({ effect: Effect.sync(() => reporter?.tally("crash", this.name).call()) })
-    const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
+    const suspects = jobs.filter(({ metadata }) => crashesInARow(metadata) + 1 >= maxCrashes / 2)
     for (const job of jobs) {
-      const crashes = (job.record.crashes ?? 0) + 1
-      const inARow = crashesInARow(job.record) + 1
+      const crashes = (job.metadata.crashes ?? 0) + 1
+      const inARow = crashesInARow(job.metadata) + 1
       const backoff = backoffAfterCrash(inARow, session + job.id)
       const message = "the process that ran it ended, or sent no heartbeat for its lease"
       const now = tx.nowMillis()
       const reason = { isCrash: true, finished: now, message, cause: message, ...(worker !== undefined && { worker }) }
-      const end = (fields: Partial<JobRecord>) => this.endAttempt(tx, job, reason, { ...fields, crashes })
-      if (isLastAttempt(job.record) || (inARow >= maxCrashes && suspects.length === 1))
+      const end = (fields: Partial<JobMetadata>) => this.endAttempt(tx, job, reason, { ...fields, crashes })
+      if (isLastAttempt(job.metadata) || (inARow >= maxCrashes && suspects.length === 1))
         end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }

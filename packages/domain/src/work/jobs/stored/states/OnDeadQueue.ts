@@ -16,7 +16,7 @@ import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../../../../stm/reads/guesses.ts"
 import { attemptsOf, marker } from "../JobCells.ts"
 import { keysAfter, type StoredJob } from "../JobKeys.ts"
-import type { JobRecord } from "../JobValue.ts"
+import type { JobMetadata } from "../JobValue.ts"
 import { uniqueSeed } from "../newJob.ts"
 
 export const Death = Schema.Struct({
@@ -44,7 +44,7 @@ export type Death = typeof Death.Type
  */
 export const firstToDie = (tx: TxView, jobs: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
   let leftBytes = limitsOf(tx).requestBytes / 4
-  return jobs.filter(({ record, value }, i) => (leftBytes -= record.valueBytes ?? value?.size ?? 0) >= 0 || i === 0)
+  return jobs.filter(({ metadata, value }, i) => (leftBytes -= metadata.valueBytes ?? value?.size ?? 0) >= 0 || i === 0)
 }
 
 export class OnDeadQueue {
@@ -76,7 +76,7 @@ export class OnDeadQueue {
     return this.hasOnDead || getUsuallyAbsent(tx, this.wanted) !== undefined
   }
 
-  record(tx: TxView, id: string, dead: JobRecord, value: Value): void {
+  record(tx: TxView, id: string, dead: JobMetadata, value: Value): void {
     const { failure = "", name } = dead
     const job = { id, ...(name !== undefined && { name }), attempts: attemptsOf(dead), failure }
     const tag = uniqueSeed(tx)

@@ -5,10 +5,10 @@
  * The parent's queue has a cell for each child. That cell is *pending* until the child has ended. Then it is *settled*,
  * and has the child's outcome, so the child itself may be deleted.
  *
- * A parent waits for a job, not for an id: the link is in the record of the job that had the id when the parent was
+ * A parent waits for a job, not for an id: the link is in the metadata of the job that had the id when the parent was
  * added. A job that replaces that one inherits its links.
  *
- * The record of a child names its parents, which may be in other queues. A user who may write the child's queue could
+ * The metadata of a child names its parents, which may be in other queues. A user who may write the child's queue could
  * forge such a link. So a child changes only a pending cell that names this child.
  *
  * A child that ends must find out whether it was the last. A counter would make all children conflict. Instead the
@@ -27,7 +27,7 @@ import * as JobSchemas from "../../types/JobSchemas.ts"
 import type { JobRef } from "../../types/JobTypes.ts"
 import { isDone, JobCells, marker } from "../JobCells.ts"
 import { keysAfter, type StoredJob } from "../JobKeys.ts"
-import type { JobRecord, ParentLink } from "../JobValue.ts"
+import type { JobMetadata, ParentLink } from "../JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "../newJob.ts"
 import { Output } from "../outputs/outputCodec.ts"
 import { readInSteps } from "../pages.ts"
@@ -38,7 +38,7 @@ import { readInSteps } from "../pages.ts"
  */
 const maxChildren = 10_000
 
-/** Most parents of one job. The job's record names them all. */
+/** Most parents of one job. The job's metadata names them all. */
 export const maxParents = 64
 
 /** What a parent stores of a child. */
@@ -63,7 +63,7 @@ export interface Settled extends ParentLink {
 }
 
 /** How a child has ended. */
-type Ending = Pick<JobRecord, "failure" | "result"> & { readonly state: string }
+type Ending = Pick<JobMetadata, "failure" | "result"> & { readonly state: string }
 
 const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
 
@@ -98,7 +98,7 @@ const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyA
  * child is among the jobs, one more read is needed. The limit is 2 instead of 1, because a transaction that has written
  * in a range asks for one entry more (`readMerged.ts`).
  */
-export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
+export const readsOfEnds = (records: ReadonlyArray<JobMetadata>) => {
   const links = records.flatMap(({ parents = [] }) => parents)
   const parents = Array.from(byParent(links), ([parent]) => parent!)
   return {
@@ -165,7 +165,7 @@ export function* list(tx: TxView, parent: JobRef, from = 0): Generator<ListedChi
 /**
  * Stores the outcome of a child in its parent's queue. Returns why the parent must not start, or `undefined` if it may.
  */
-const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
+const recordEnding = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
   const { failure, result, state } = ending
   const outcome = state === "completed" ? { result } : { failure }
   tx.set(childKey(parent, true, parent.index), jsonValue({ ...child, state, ...outcome }))
@@ -194,7 +194,7 @@ const cellOf = (tx: TxView, link: ParentLink, isSettled: boolean, { id, queue }:
 export const isSameLink = (a: ParentLink, b: ParentLink): boolean =>
   a.queue === b.queue && a.id === b.id && a.index === b.index
 
-type Links = JobRecord["parents"]
+type Links = JobMetadata["parents"]
 
 /** Returns the links of both lists, each once. */
 export const joinLinks = (first: Links = [], second: Links = []): Links => {
@@ -209,13 +209,13 @@ export const joinLinks = (first: Links = [], second: Links = []): Links => {
 export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
   const settled: Array<Settled> = []
   const waiting: Array<ParentLink> = []
-  for (const link of job.record.parents ?? []) {
+  for (const link of job.metadata.parents ?? []) {
     const child = cellOf(tx, link, false, { queue: name, id: job.id })
     if (child === undefined) continue
     if (isAwaited(child, ending, stays)) waiting.push(link)
     else {
       tx.delete(childKey(link, false, link.index))
-      settled.push({ ...link, failure: record(tx, link, child, ending) })
+      settled.push({ ...link, failure: recordEnding(tx, link, child, ending) })
     }
   }
   return { settled, parents: waiting.length === 0 ? undefined : waiting }
@@ -225,14 +225,14 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: E
  * A job's `told` lists the parents that have got its outcome. Returns that list with more parents. It keeps the latest
  * `maxParents`.
  */
-export const toldAfter = ({ told }: JobRecord, added: ReadonlyArray<ParentLink>): Links =>
+export const toldAfter = ({ told }: JobMetadata, added: ReadonlyArray<ParentLink>): Links =>
   joinLinks(
     told,
     added.map(({ id, index, queue }) => ({ queue, id, index }))
   )?.slice(-maxParents)
 
 /** Returns what `hasOutcome` reads for these jobs, for a prefetch. */
-export const readsOfRetries = (records: ReadonlyArray<JobRecord>): ReadonlyArray<Key> =>
+export const readsOfRetries = (records: ReadonlyArray<JobMetadata>): ReadonlyArray<Key> =>
   records.flatMap(({ told = [] }) => told.map((link) => childKey(link, true, link.index)))
 
 /** Whether the parent `link` still has an outcome of this child. */
@@ -286,7 +286,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     if (child.queue === cells.name && child.id === id) throw cycle(parent, child)
     const ending = linkChild(tx, cellsOf(child.queue), parent, child)
     if (ending === undefined) continue
-    const refusal = record(tx, parent, child, ending)
+    const refusal = recordEnding(tx, parent, child, ending)
     failure ??= refusal
     ended.push([child, parent])
   }
@@ -295,8 +295,8 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
   // the parent is added to the child's `told`, unless the parent can start at once.
   for (const [child, parent] of waits || mayWait || failure !== undefined ? ended : []) {
     const job = cellsOf(child.queue).getJob(tx, child.id)!
-    const record = { ...job.record, told: toldAfter(job.record, [parent]) }
-    if (record.state !== "used") cellsOf(child.queue).replace(tx, job, { ...job, record })
+    const metadata = { ...job.metadata, told: toldAfter(job.metadata, [parent]) }
+    if (metadata.state !== "used") cellsOf(child.queue).replace(tx, job, { ...job, metadata })
   }
   return { isPending: waits, failure }
 }
@@ -304,24 +304,24 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
 /** Makes a parent wait for the newest job with a child's id. If that job has ended, returns how instead. */
 const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: StoredChild): Ending | undefined => {
   const first = cells.getJob(tx, child.id)
-  if (first === undefined || first.record.schedule !== undefined) {
+  if (first === undefined || first.metadata.schedule !== undefined) {
     throw invalidJobInput(
       `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
     )
   }
-  if (first.record.state === "used") return { ...first.record, state: first.record.ended! }
+  if (first.metadata.state === "used") return { ...first.metadata, state: first.metadata.ended! }
   const job = cells.nextOf(tx, first) ?? first
-  if (isDone(job.record) && !isAwaited(child, job.record, true)) return job.record
+  if (isDone(job.metadata) && !isAwaited(child, job.metadata, true)) return job.metadata
   const parents = [...stillWaiting(tx, child, job, parent), parent]
   if (parents.length > maxParents)
     throw jobLimitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
   tx.set(childKey(parent, false, parent.index), jsonValue(child))
-  cells.replace(tx, job, { ...job, record: { ...job.record, parents } })
+  cells.replace(tx, job, { ...job, metadata: { ...job.metadata, parents } })
   // The new link is in the newer of two jobs with this id. The older job may still have an equal link, from a removed
   // parent that had the same id. It would then settle the new cell when it ends, so that link is dropped.
-  const older = job === first ? [] : (first.record.parents ?? [])
+  const older = job === first ? [] : (first.metadata.parents ?? [])
   const others = older.filter((link) => !isSameLink(link, parent))
-  if (others.length < older.length) cells.replace(tx, first, { ...first, record: { ...first.record, parents: others } })
+  if (others.length < older.length) cells.replace(tx, first, { ...first, metadata: { ...first.metadata, parents: others } })
   return undefined
 }
 
@@ -332,7 +332,7 @@ const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: Store
 const stillWaiting = (
   tx: TxView,
   child: JobRef,
-  { record: { parents = [] } }: StoredJob,
+  { metadata: { parents = [] } }: StoredJob,
   added: ParentLink
 ): ReadonlyArray<ParentLink> => {
   const others = parents.filter((link) => !isSameLink(link, added))
@@ -353,7 +353,7 @@ export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<Job
   const ancestors = new Map([[childrenOf(job), job]])
   for (const [key, { id, queue }] of ancestors) {
     if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
-    for (const link of cellsOf(queue).getJob(tx, id)?.record.parents ?? []) {
+    for (const link of cellsOf(queue).getJob(tx, id)?.metadata.parents ?? []) {
       if (cellOf(tx, link, false, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
     }
   }

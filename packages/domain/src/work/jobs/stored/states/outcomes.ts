@@ -17,16 +17,16 @@ import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
 import type { Value } from "../../../../core/values/Value.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { JobKeys, StoredJob } from "../JobKeys.ts"
-import type { JobRecord } from "../JobValue.ts"
+import type { JobMetadata } from "../JobValue.ts"
 
 /** How a job has ended. `gone`: it was removed, or nothing is kept of it. */
-export interface Outcome extends Pick<JobRecord, "failure" | "result"> {
+export interface Outcome extends Pick<JobMetadata, "failure" | "result"> {
   readonly serial: number
   readonly state: "completed" | "dead" | "cancelled" | "gone"
 }
 
 /** Returns the highest serial for which a job stands. */
-export const lastSerialOf = ({ lastSerial, serial = 0 }: JobRecord): number => lastSerial ?? serial
+export const lastSerialOf = ({ lastSerial, serial = 0 }: JobMetadata): number => lastSerial ?? serial
 
 /** The distance between the first serials of two lines. */
 const lineSerials = 2 ** 20
@@ -37,9 +37,9 @@ export const firstSerial = (seed: string): number => ((murmur3(seed) >>> 4) + 1)
 export const isSameLine = (one: number, other: number): boolean => Math.abs(one - other) < lineSerials
 
 /** Returns the outcome of a job that is done. */
-export const outcomeOf = (record: JobRecord): Outcome => {
-  const { failure, finished, result, state } = record
-  const serial = lastSerialOf(record)
+export const outcomeOf = (metadata: JobMetadata): Outcome => {
+  const { failure, finished, result, state } = metadata
+  const serial = lastSerialOf(metadata)
   if (state === "dead" || state === "cancelled") return { serial, state, failure }
   return finished === undefined ? { serial, state: "gone" } : { serial, state: "completed", result }
 }
@@ -72,7 +72,7 @@ export const keep = (tx: TxView, keys: JobKeys, id: string, outcome: Outcome): v
 }
 
 /** Called when a job leaves nothing under its id. The first job of a line has no outcomes before it. */
-export const forget = (tx: TxView, keys: JobKeys, { id, record }: StoredJob): void => {
-  const last = lastSerialOf(record)
+export const forget = (tx: TxView, keys: JobKeys, { id, metadata }: StoredJob): void => {
+  const last = lastSerialOf(metadata)
   if (last % lineSerials > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, last + 1))
 }

@@ -2,32 +2,32 @@
  * Computes and checks the two times by which a job should start. `startBy` is its deadline, from the option
  * `startWithin`. `dueBy` is the time beyond which no debounce delays it, from the option `maxWait`.
  */
-import type { JobRecord } from "../JobValue.ts"
+import type { JobMetadata } from "../JobValue.ts"
 
 /** Whether a job may not start at this time. A job with a checkpoint has begun in time, and goes on. */
-export const missesDeadline = ({ checkpoint, startBy }: JobRecord, millis: number): boolean =>
+export const missesDeadline = ({ checkpoint, startBy }: JobMetadata, millis: number): boolean =>
   startBy !== undefined && Math.floor(millis) > startBy && checkpoint === undefined
 
 /** Returns the `failure` of a job that has missed its deadline. */
-export const missedDeadline = ({ failure, startBy }: JobRecord): string =>
+export const missedDeadline = ({ failure, startBy }: JobMetadata): string =>
   `It did not start by ${new Date(startBy!).toISOString()}, the end of its \`startWithin\`${failure === undefined ? "" : `. Its last error: ${failure}`}`
 
 /** Whether the time of a job that has not started has come. Its group, its children or its id may still block it. */
-export const isDue = ({ follows, isHeld, state }: JobRecord): boolean =>
+export const isDue = ({ follows, isHeld, state }: JobMetadata): boolean =>
   follows === undefined ? state !== "delayed" || isHeld === true : follows.isDelayed !== true
 
 /** Gives a new job another time. Its deadline counts from there. */
-export const withTime = (record: JobRecord, ready: number): JobRecord => ({
-  ...record,
+export const withTime = (metadata: JobMetadata, ready: number): JobMetadata => ({
+  ...metadata,
   ready,
-  startBy: record.startBy === undefined ? undefined : record.startBy - Math.floor(record.ready) + Math.floor(ready)
+  startBy: metadata.startBy === undefined ? undefined : metadata.startBy - Math.floor(metadata.ready) + Math.floor(ready)
 })
 
-/** Returns the record of a debounced job, which is due at the latest when the job that it `replaces` had to be. */
-export const debounced = (record: JobRecord, replaces: JobRecord | undefined): JobRecord => {
-  if (record.dueBy === undefined) return record
-  const dueBy = Math.min(record.dueBy, replaces?.dueBy ?? Number.POSITIVE_INFINITY)
-  const ready = Math.min(record.ready, dueBy)
+/** Returns the metadata of a debounced job, which is due at the latest when the job that it `replaces` had to be. */
+export const debounced = (metadata: JobMetadata, replaces: JobMetadata | undefined): JobMetadata => {
+  if (metadata.dueBy === undefined) return metadata
+  const dueBy = Math.min(metadata.dueBy, replaces?.dueBy ?? Number.POSITIVE_INFINITY)
+  const ready = Math.min(metadata.ready, dueBy)
   // That time may have passed long ago. The deadline of the new value must not count from before it was added.
-  return { ...withTime(record, Math.max(ready, record.added)), ready, dueBy }
+  return { ...withTime(metadata, Math.max(ready, metadata.added)), ready, dueBy }
 }

@@ -24,7 +24,7 @@ const maxGrowthBytes = 48 * 1024
 
 /** Returns at most how many bytes the store gains when a job becomes ready. An entry that only moves gains none. */
 const growthOf = ({ name }: JobCells, job: StoredJob): number => {
-  const { group, isHeld, schedule, valueBytes = 0 } = job.record
+  const { group, isHeld, schedule, valueBytes = 0 } = job.metadata
   if (group === undefined && schedule === undefined) return 0
   const cellBytes = 160 + 3 * (name.length + job.id.length + (group?.key.length ?? 0))
   if (schedule !== undefined) return 3 * cellBytes + entryOf(job).size + valueBytes
@@ -54,8 +54,8 @@ const urgentKeys = (tx: TxView, cells: JobCells, passes: (priority: number) => b
   if (passes(0)) {
     const latest = tx.peek({ start: lists.delayed, end: lists.delayed + end, reverse: true, limit: maxLatestJobs })
     for (const entry of latest.toReversed()) {
-      const { record } = cells.jobAt(entry)
-      if (record.priority === 0 && mayPass(record)) found.push({ priority: 0, key: entry.key })
+      const { metadata } = cells.jobAt(entry)
+      if (metadata.priority === 0 && mayPass(metadata)) found.push({ priority: 0, key: entry.key })
     }
   }
   return found.toSorted((a, b) => a.priority - b.priority).map(({ key }) => key)
@@ -63,15 +63,15 @@ const urgentKeys = (tx: TxView, cells: JobCells, passes: (priority: number) => b
 
 /** Returns the due jobs that should come before the `front` of the delayed list, and then that front. */
 const withUrgent = (tx: TxView, cells: JobCells, front: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
-  const priorities = front.map(({ record }) => record.priority)
+  const priorities = front.map(({ metadata }) => metadata.priority)
   const [best, worst] = [Math.min(...priorities), Math.max(...priorities)]
-  const known = new Set(front.map(({ id, record }) => cells.listKey(id, record)))
+  const known = new Set(front.map(({ id, metadata }) => cells.listKey(id, metadata)))
   const passes = (priority: number) => priority <= best && priority < worst
   const keys = urgentKeys(tx, cells, passes, front.length).slice(0, front.length)
   const unknown = keys.filter((key) => !known.has(key))
   if (unknown.length === 0) return front
   tx.prefetch(keys, [])
-  const rest = front.filter(({ id, record }) => !keys.includes(cells.listKey(id, record)))
+  const rest = front.filter(({ id, metadata }) => !keys.includes(cells.listKey(id, metadata)))
   return [...keys.flatMap((key) => cells.jobWithKey(tx, key) ?? []), ...rest].slice(0, front.length)
 }
 
@@ -79,7 +79,7 @@ const withUrgent = (tx: TxView, cells: JobCells, front: ReadonlyArray<StoredJob>
 export const dueJobs = (tx: TxView, cells: JobCells, max: number, skipsSchedules: boolean) => {
   const { isMore, jobs: front } = cells.listUntil(tx, "delayed", tx.nowMillis(), max)
   const sorted = isMore ? withUrgent(tx, cells, front) : front
-  const all = skipsSchedules ? sorted.filter(({ record }) => record.schedule === undefined) : sorted
+  const all = skipsSchedules ? sorted.filter(({ metadata }) => metadata.schedule === undefined) : sorted
   let bytes = 0
   const end = all.findIndex((job, i) => (bytes += growthOf(cells, job)) > maxGrowthBytes && i > 0)
   return end < 0 ? { jobs: all, isMore } : { jobs: all.slice(0, end), isMore: true }

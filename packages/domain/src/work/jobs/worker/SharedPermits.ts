@@ -1,23 +1,23 @@
 /**
  * One limit of concurrency for the workers of several stores, or for the calls of `Batches`. A worker must not take jobs that this process can't
- * start, because other processes could run them. So a worker reserves *slots* before it takes jobs. Workers that wait
- * for slots get them in order.
+ * start, because other processes could run them. So a worker reserves permits before it takes jobs. Workers that wait
+ * for permits get them in order.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 
 /**
- * A take keeps its reserved slots for at most this long, in milliseconds. Otherwise a store that does not answer would
+ * A take keeps its reserved permits for at most this long, in milliseconds. Otherwise a store that does not answer would
  * stop the workers of all other stores.
  */
 const maxReservedMillis = 250
 
-/** Tells a worker that it may get slots now. */
+/** Tells a worker that it may get permits now. */
 type Notify = () => void
 
-export class SharedSlots {
+export class SharedPermits {
   /**
-   * Slots that are neither used by a handler nor reserved for a take. A take that has outlasted its reservation may
+   * Permits that are neither used by a handler nor reserved for a take. A take that has outlasted its reservation may
    * still bring jobs, and then this falls below 0.
    */
   private free: number
@@ -31,8 +31,8 @@ export class SharedSlots {
   }
 
   /**
-   * Reserves up to `wanted` slots, and returns how many. Returns 0 if another worker has waited longer. The caller then
-   * runs its take in `during`, or calls `wait` if it got no slot.
+   * Reserves up to `wanted` permits, and returns how many. Returns 0 if another worker has waited longer. The caller then
+   * runs its take in `during`, or calls `wait` if it got no permit.
    */
   reserve(worker: Notify, wanted: number): number {
     const [first = worker] = this.waiting
@@ -50,7 +50,7 @@ export class SharedSlots {
     if (this.waiting.delete(worker)) this.release(0)
   }
 
-  /** Runs the take for which `count` slots were reserved. */
+  /** Runs the take for which `count` permits were reserved. */
   during<A, E, R>(count: number, take: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     if (count === 0) return take
     let held = count
@@ -63,12 +63,12 @@ export class SharedSlots {
     return Effect.ensuring(Effect.raceFirst(take, expiry), release)
   }
 
-  /** Keeps workers from reserving `count` slots, until they are released. */
+  /** Keeps workers from reserving `count` permits, until they are released. */
   occupy(count: number): void {
     this.free -= count
   }
 
-  /** Runs a handler in a slot. */
+  /** Runs a handler in a permit. */
   run<A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.acquireUseRelease(
       Effect.sync(() => this.free--),
@@ -80,7 +80,7 @@ export class SharedSlots {
   release(count: number): void {
     this.free += count
     const [first] = this.waiting
-    // The worker is told in a microtask, so that all handlers that end together free their slots for one take.
+    // The worker is told in a microtask, so that all handlers that end together free their permits for one take.
     if (first !== undefined && this.free > 0) queueMicrotask(first)
   }
 }

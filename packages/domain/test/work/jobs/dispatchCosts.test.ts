@@ -1,4 +1,4 @@
-/** What the rounds of one worker read and write for plain jobs, groups and flows. In simulated time, so counts are exact. */
+/** What the dispatches of one worker read and write for plain jobs, groups and flows. In simulated time, so counts are exact. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -19,11 +19,11 @@ const jobs = DJobs.make("jobs", { value: Schema.Union([Schema.Int, Schema.String
 const { active } = new JobCells(jobs.name).lists
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
-/** Works off what `fill` adds. Returns each round that completes jobs, with the reads since the round before it. */
-const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
+/** Works off what `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before it. */
+const dispatchesOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
   const sim = new Sim({ taskMillis: 0.001 })
   const server = MemoryBackend.make()
-  const rounds: Array<{ completed: number; reads: number; cells: number; ranges: number }> = []
+  const dispatches: Array<{ completed: number; reads: number; cells: number; ranges: number }> = []
   let reads = 0
   const backend = Backend.of({
     ...server,
@@ -38,7 +38,7 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency =
         for (const { ranges, writes } of requests) {
           const cells = writes.filter((write) => write._tag === "Set" || write._tag === "Delete")
           const completed = cells.filter(({ key }) => key.startsWith(active)).length
-          if (completed > 0) rounds.push({ completed, reads, cells: cells.length, ranges: ranges.length })
+          if (completed > 0) dispatches.push({ completed, reads, cells: cells.length, ranges: ranges.length })
           reads = 0
         }
         return Effect.delay(server.commit(requests), 1)
@@ -50,7 +50,7 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency =
   return Effect.gen(function* () {
     yield* inNewStore(Tx.transact(fill))
     yield* inNewStore(Effect.timeoutOption(worker, 200))
-    return rounds
+    return dispatches
   }).pipe(
     Effect.provideService(Clock.Clock, sim.clock),
     Effect.provideService(Scheduler.Scheduler, sim),
@@ -58,39 +58,39 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency =
   )
 }
 
-it("a round of plain jobs reads nothing, and deletes one cell for each", async () => {
-  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
-  expect(rounds[2]).toEqual({ completed: 16, reads: 0, cells: 16, ranges: 0 })
+it("a dispatch of plain jobs reads nothing, and deletes one cell for each", async () => {
+  const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
+  expect(dispatches[2]).toEqual({ completed: 16, reads: 0, cells: 16, ranges: 0 })
 })
 
 it("values that are too large for their entries are read together", async () => {
-  const rounds = await roundsOf(jobs.addMany(upTo(96).map(() => ({ value: "x".repeat(5_000) }))))
-  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 2 * 16, ranges: 0 })
+  const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map(() => ({ value: "x".repeat(5_000) }))))
+  expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 2 * 16, ranges: 0 })
 })
 
-it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB one more for each round", async () => {
+it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB one more for each dispatch", async () => {
   const roundTripsOf = async (bytes: number) => {
-    const rounds = await roundsOf(jobs.addMany(upTo(640).map(() => ({ value: "x".repeat(bytes) }))), 128)
-    expect(rounds.map(({ completed }) => completed)).toEqual([128, 128, 128, 128, 128])
-    // The first round follows the start of the worker, which has reads of its own.
-    return rounds.slice(1).reduce((sum, { reads }) => sum + reads + 1, 0)
+    const dispatches = await dispatchesOf(jobs.addMany(upTo(640).map(() => ({ value: "x".repeat(bytes) }))), 128)
+    expect(dispatches.map(({ completed }) => completed)).toEqual([128, 128, 128, 128, 128])
+    // The first dispatch follows the start of the worker, which has reads of its own.
+    return dispatches.slice(1).reduce((sum, { reads }) => sum + reads + 1, 0)
   }
   expect([await roundTripsOf(100), await roundTripsOf(3_000), await roundTripsOf(20_000)]).toEqual([4, 4, 8])
 })
 
-it("a job of a group hands its slot on with four more cells, and one read for the round", async () => {
-  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
-  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
+it("a job of a group hands its permit on with four more cells, and one read for the dispatch", async () => {
+  const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
+  expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
 })
 
-it("a round looks at a parent once, and needs one more read for its last children", async () => {
+it("a dispatch looks at a parent once, and needs one more read for its last children", async () => {
   const children = jobs.addMany(upTo(64).map((value) => ({ value })))
-  const rounds = await roundsOf(
+  const dispatches = await dispatchesOf(
     Effect.flatMap(children, (added) => jobs.add(0, { children: added.map(({ id }) => jobs.ref(id)) }))
   )
-  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 3 * 16, ranges: 1 })
-  expect(rounds[3]).toMatchObject({ completed: 16, reads: 2, ranges: 1 })
-  expect(rounds[4]).toMatchObject({ completed: 1 })
+  expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 3 * 16, ranges: 1 })
+  expect(dispatches[3]).toMatchObject({ completed: 16, reads: 2, ranges: 1 })
+  expect(dispatches[4]).toMatchObject({ completed: 1 })
 })
 
 /** Returns the keys and the values that `steps` sets in the queue, after a first job has stored the queue's Schema. */
