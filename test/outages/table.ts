@@ -146,9 +146,9 @@ const topic = subject((name) => DTopic.make(name, { value }), {
   produce: (h, n) => h.publish(n)
 })
 const jobs = subject((name) => DJobs.make(name, { value }), { produce: (h, n) => h.add(n, { id: `${n}` }) })
-/** Makes the scheduler of a queue begin a round at once, by the job 0, which is soon due. */
+/** Makes the scheduler of a queue begin a tick at once, by the job 0, which is soon due. */
 const nudge = (name: string) => DJobs.make(name, { value }).add(0, { delay: 100 })
-/** This store has no SQL, so a commit writes the rows that `add_job` would. The scheduler's rounds find them. */
+/** This store has no SQL, so a commit writes the rows that `add_job` would. The scheduler's ticks find them. */
 const jobsBySql = subject((name) => DJobs.make(name, { value }), {
   produce: ({ name }, n) =>
     Operation.make(Store, "addRow", (tx) => {

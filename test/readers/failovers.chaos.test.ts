@@ -5,7 +5,7 @@ import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import * as RedisBackend from "@weft/backends/RedisBackend"
 import { Backend } from "@weft/domain"
-import { parts } from "@weft/domain/test/readers/parts"
+import { subjects } from "@weft/domain/test/readers/subjects"
 import { throughFault, throughLoss } from "@weft/domain/test/readers/reports"
 import { playRounds } from "@weft/domain/test/readers/rounds"
 import { World } from "@weft/domain/test/readers/World"
@@ -23,7 +23,7 @@ withRedis("Redis", () => {
       const [primary, replica] = [yield* redisServerOf(), yield* redisServerOf()]
       let target = primary
       const { port } = yield* proxy(() => target.port)
-      const world = yield* World.make({ backend: RedisBackend.layer({ url: `redis://127.0.0.1:${port}` }) }, parts)
+      const world = yield* World.make({ backend: RedisBackend.layer({ url: `redis://127.0.0.1:${port}` }) }, subjects)
       const detach = Effect.all([
         ask(replica, "REPLICAOF", "127.0.0.1", primary.port),
         until(ask(replica, "INFO", "replication"), (info) => info.includes("master_link_status:up")),
@@ -41,7 +41,7 @@ withRedis("Redis", () => {
     Effect.gen(function* () {
       const server = yield* redisServerOf()
       const { cut, port } = yield* proxy(() => server.port)
-      const world = yield* World.make({ backend: RedisBackend.layer({ url: `redis://127.0.0.1:${port}` }) }, parts)
+      const world = yield* World.make({ backend: RedisBackend.layer({ url: `redis://127.0.0.1:${port}` }) }, subjects)
       assert.deepStrictEqual(yield* throughFault(world, { fault: Effect.sync(cut) }), [])
     })
   )
@@ -56,7 +56,7 @@ withPostgres("PostgreSQL", () => {
         const network = yield* networkTo(primary)
         const world = yield* World.make(
           { backend: Layer.suspend(() => PostgresBackend.layer(apart(network.url))) },
-          parts
+          subjects
         )
         assert.deepStrictEqual(yield* throughFault(world, { fault: Effect.promise(() => primary.restart()) }), [])
         const standby = yield* scoped(() => primary.standby())
@@ -78,14 +78,14 @@ it.live("readers keep their snapshots when Raft elects another leader, and when 
     const settings = { ...quick, transport: network, leaderWaitMillis: 600_000, raftLimits: { electionTicks: 50 } }
     const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => settings)
     const [a, b] = nodes.map((node) => Layer.succeed(Backend, Context.get(node, Backend)))
-    const world = yield* World.make({ backend: b!, readersBackend: a! }, parts)
+    const world = yield* World.make({ backend: b!, readersBackend: a! }, subjects)
     // The node of the readers is the first leader. It misses these writes, and catches up when it returns.
     const fault = Effect.all([
       Effect.sync(() => network.isolated.add("a")),
-      world.writeMany(parts.length, parts),
+      world.writeMany(subjects.length, subjects),
       Effect.sync(() => network.isolated.clear())
     ])
     assert.deepStrictEqual(yield* throughFault(world, { fault }), [])
-    yield* playRounds(world, parts, 4)
+    yield* playRounds(world, subjects, 4)
   })
 )

@@ -5,9 +5,9 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import { Backend, type StoreError } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { withoutSyncMethods } from "@weft/domain/test/CollectionSuite"
-import { plainMap } from "@weft/domain/test/readers/keyedParts"
-import type { Part, Run } from "@weft/domain/test/readers/Part"
-import { parts } from "@weft/domain/test/readers/parts"
+import { plainMap } from "@weft/domain/test/readers/keyedSubjects"
+import type { Subject, Run } from "@weft/domain/test/readers/Subject"
+import { subjects } from "@weft/domain/test/readers/subjects"
 import type { Mode } from "@weft/domain/test/readers/Reader"
 import { isLostByReadOnly, throughFault } from "@weft/domain/test/readers/reports"
 import { playRounds } from "@weft/domain/test/readers/rounds"
@@ -20,7 +20,7 @@ import * as ServerQuery from "@weft/server/ServerQuery"
 import { listen, protocol } from "../../packages/server/test/support/connection.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
-const rounds = (isFullScale ? 20 : 1) * parts.length
+const rounds = (isFullScale ? 20 : 1) * subjects.length
 
 const inMemory = () => Layer.succeed(Backend, MemoryBackend.make())
 
@@ -30,7 +30,7 @@ describe.each([
 ])("server queries %s", (_, layerOf) => {
   it.live("give results of one version, and no writer waits", () =>
     Effect.gen(function* () {
-      const world = yield* World.make({ backend: layerOf() }, parts)
+      const world = yield* World.make({ backend: layerOf() }, subjects)
       const bodies: Array<Run<ReadonlyArray<unknown>>> = []
       const report = ServerQuery.make("report", {
         payload: { number: Schema.Int },
@@ -47,24 +47,24 @@ describe.each([
         name: "server query",
         results: (body) => Stream.fromEffect(Effect.map(call(bodies.push(body) - 1), (text) => JSON.parse(text)))
       }
-      yield* playRounds(world, parts, rounds, { modes: [mode], restarts: false })
+      yield* playRounds(world, subjects, rounds, { modes: [mode], restarts: false })
     })
   )
 })
 
 /** Reading an index that is behind may need the right to write. */
-const readable = parts.filter(({ name }) => name !== "behind")
+const readable = subjects.filter(({ name }) => name !== "behind")
 const [some, others] = [readable.filter((_, i) => i % 2 === 0), readable.filter((_, i) => i % 2 === 1)]
 
 /** The readers' process is a user who may read only `granted`. */
-const asUser = Effect.fnUntraced(function* (granted: ReadonlyArray<Part>) {
+const asUser = Effect.fnUntraced(function* (granted: ReadonlyArray<Subject>) {
   const [backend, token] = [inMemory(), Redacted.make("ada's")]
   const port = yield* serve({ token: Redacted.make("secret"), users: { ada: token } }, backend)
   const world = yield* World.make(
     { backend, readersBackend: RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token }) },
-    parts
+    subjects
   )
-  const grant = (to: ReadonlyArray<Part>) =>
+  const grant = (to: ReadonlyArray<Subject>) =>
     world.inOther(rights.set("ada", { read: [...new Set([plainMap, ...to])].map(({ name }) => name), write: [] }))
   yield* grant(granted)
   return { world, grant }

@@ -1,6 +1,6 @@
 /**
  * A year in which nobody looks. In each period, processes use new names of every kind, drop some old ones, and share a
- * lock, a queue, a job queue and a workflow. Some are killed at a random call. The time between two periods is skipped.
+ * lock, a queue, a job queue and a workflow. Some are killed at a random call. The rest of the period is skipped.
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"

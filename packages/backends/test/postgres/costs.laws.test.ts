@@ -51,7 +51,7 @@ const runAll = Effect.fnUntraced(function* (stores: ReadonlyArray<Context.Contex
 }, Effect.scoped)
 
 withPostgres("what PostgreSQL does for Weft", () => {
-  it.live("a job writes its value about once, and its round is a few statements on the fast path", () =>
+  it.live("a job writes its value about once, and its dispatch is a few statements on the fast path", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting
       const count = 640
@@ -73,7 +73,8 @@ withPostgres("what PostgreSQL does for Weft", () => {
         const added = yield* costOf(Effect.provide(mails.addMany(jobs), stores[0]!))
         const run = yield* costOf(runAll(stores, count))
         assert.isBelow((added.walBytes + run.walBytes) / count, maxWalBytes)
-        // A worker's second round leaves the idle workers, and any round may share its batch with a read of a range.
+        // A worker's second dispatch leaves the idle workers, and any dispatch may share its batch with a read of a
+        // range.
         assert.isAbove(run.fastInserts, count / 2)
       }
     }).pipe(
@@ -106,7 +107,7 @@ withPostgres("what PostgreSQL does for Weft", () => {
     })
   )
 
-  it.live("a round of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
+  it.live("a dispatch of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting
       const client = yield* open(server.url, { maxConnections: 1 })
@@ -118,10 +119,10 @@ withPostgres("what PostgreSQL does for Weft", () => {
       yield* costOfBatch([keys("w", 2000).map((key) => ({ _tag: "Set", key, value: value("job") }))])
       yield* costOfBatch([[take(200, "?")]])
       const deletions = keys("a", 200).map((key): Write => ({ _tag: "Delete", key: `${key}?` }))
-      const round = yield* costOfBatch([[...deletions, { _tag: "Add", key: "done", delta: 200 }, take(200)]])
-      assert.deepInclude(round, { fast: 1, slow: 0 })
+      const dispatch = yield* costOfBatch([[...deletions, { _tag: "Add", key: "done", delta: 200 }, take(200)]])
+      assert.deepInclude(dispatch, { fast: 1, slow: 0 })
       // Two more if it trims the log.
-      assert.isAtMost(round.statements, 9 + 2)
+      assert.isAtMost(dispatch.statements, 9 + 2)
 
       const pagesOfTakes = (count: number) =>
         Effect.map(costOfBatch(Array.from({ length: count }, () => [take(1)])), ({ pages }) => pages / count)

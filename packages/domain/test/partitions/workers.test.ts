@@ -40,7 +40,7 @@ describe.each([
   })
 })
 
-it("a process whose permits are full leaves a job to another process at once", () =>
+it("a process without a free permit leaves a job to another process at once", () =>
   simulate(
     Effect.gen(function* () {
       const Shards = new Servers().partitions(4)

@@ -6,8 +6,8 @@ import { Backend, Backup, Move } from "../../src/index.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { withStoreClock } from "../../testing/internal/withStoreClock.ts"
 import * as Prng from "../../testing/Prng.ts"
-import { plainMap } from "../support/readers/keyedParts.ts"
-import { parts } from "../support/readers/parts.ts"
+import { plainMap } from "../support/readers/keyedSubjects.ts"
+import { subjects } from "../support/readers/subjects.ts"
 import { isLost, throughFault, throughLoss } from "../support/readers/reports.ts"
 import { playRounds } from "../support/readers/rounds.ts"
 import { type Options, World } from "../support/readers/World.ts"
@@ -40,7 +40,7 @@ ReaderSuite.suite("with a read cache", {
 const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, never>) =>
   it(name, () => run(Effect.gen(body)))
 
-const worldOf = (backend: Options["backend"], storeOptions = {}) => World.make({ backend, storeOptions }, parts)
+const worldOf = (backend: Options["backend"], storeOptions = {}) => World.make({ backend, storeOptions }, subjects)
 
 test("readers are right through a move, and after it", function* () {
   const places = new Places()
@@ -49,7 +49,7 @@ test("readers are right through a move, and after it", function* () {
     const world = yield* worldOf(layerOf("a"))
     for (const fault of [places.move("a", "b"), places.move("b", "c")]) {
       expect(yield* throughFault(world, { fault })).toEqual(["readOnly"])
-      yield* playRounds(world, parts, 4)
+      yield* playRounds(world, subjects, 4)
     }
   })
   yield* Effect.provideService(moveTwice, Move.Places, layerOf)
@@ -71,15 +71,15 @@ it.for([
 test("readers whose stream falls behind the log end with SnapshotLost, or are right", function* () {
   const gate = Latch.makeUnsafe(true)
   const world = yield* worldOf(distant(MemoryBackend.make({ limits: { recentCommits: 40 } }), gate))
-  const fault = Effect.all([gate.close, world.writeMany(120, parts), gate.open])
+  const fault = Effect.all([gate.close, world.writeMany(120, subjects), gate.open])
   expect(yield* throughFault(world, { fault, mayFail: isLost })).toContain("readOnly")
-  yield* playRounds(world, parts, 4)
+  yield* playRounds(world, subjects, 4)
 })
 
 test("readers beyond maxSnapshotBytes end with LimitExceeded, or are right", function* () {
   const world = yield* worldOf(distant(MemoryBackend.make()), { maxSnapshotBytes: 20_000 })
   const failed = yield* throughFault(world, {
-    fault: world.writeMany(120, parts),
+    fault: world.writeMany(120, subjects),
     mayFail: ({ reason }) => reason._tag === "LimitExceeded" && reason.limit === "maxSnapshotBytes"
   })
   expect(failed).toContain("readOnly")

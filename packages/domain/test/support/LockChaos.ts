@@ -9,4 +9,4 @@
 export { client, type ClientOptions, emptyTally, type Tally, tree } from "./lockChaos/client.ts"
 export { validate, type Verdict } from "./lockChaos/validate.ts"
 export { entries, type Entry } from "./lockChaos/log.ts"
-export { countRemaining, CleanupObserver, maxRounds } from "./lockChaos/cleanupObserver.ts"
+export { countRemaining, CleanupObserver, maxPolls } from "./lockChaos/cleanupObserver.ts"

@@ -22,9 +22,9 @@ import type * as Scope from "effect/Scope"
 import { describe, it } from "vitest"
 import type { Backend, Limits } from "../../src/backend/Backend.ts"
 import { DMap, Migrations, Tx } from "../../src/index.ts"
-import { largeMap, plainMap } from "./readers/keyedParts.ts"
-import { numbers, type Part } from "./readers/Part.ts"
-import { counterPart, parts } from "./readers/parts.ts"
+import { largeMap, plainMap } from "./readers/keyedSubjects.ts"
+import { numbers, type Subject } from "./readers/Subject.ts"
+import { counterSubject, subjects } from "./readers/subjects.ts"
 import { byDefault, modes, readOnly } from "./readers/Reader.ts"
 import { startReport } from "./readers/reports.ts"
 import { playRounds } from "./readers/rounds.ts"
@@ -49,7 +49,7 @@ const recentCommits = 40
 /** A stream that falls behind the log has a gap by right, so the writers let it keep up. */
 const awaitStream = Effect.fnUntraced(function* (world: World) {
   const { needsStreams, streams } = world.tap
-  const increment = { ...counterPart.fill(world.random), part: counterPart }
+  const increment = { ...counterSubject.fill(world.random), subject: counterSubject }
   let version = 0
   const effect = Effect.map(Tx.versioned(increment.effect), (done) => (version = done.version))
   yield* world.commit([{ ...increment, effect }], {})
@@ -58,7 +58,7 @@ const awaitStream = Effect.fnUntraced(function* (world: World) {
 })
 
 const outlivesLog = Effect.fnUntraced(function* (world: World) {
-  const after = parts.slice(0, 4)
+  const after = subjects.slice(0, 4)
   const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
   for (let written = 0; written < 3 * recentCommits * scale; written += 5) {
     yield* awaitStream(world)
@@ -76,12 +76,12 @@ const setFiles = (round: number) => files.setMany([-1, 0].map((id) => [id, new U
 
 /** The reports first read most of their collections when the log has long forgotten the changes there. */
 const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
-  const after = parts.slice(0, 4)
+  const after = subjects.slice(0, 4)
   const { bytes } = world.tap
   const upload = (round: number) => Effect.andThen(world.inOther(setFiles(round)), awaitStream(world))
   yield* world.inOther(setFiles(0))
   const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
-  for (const part of after) yield* world.writeMany(2, [part])
+  for (const subject of after) yield* world.writeMany(2, [subject])
   for (const round of [1, 2]) yield* upload(round)
   assert.ok(bytes.before < fileBytes, "The reports have received the values of a collection that they never read")
   for (let round = 3; round <= 9; round++) yield* upload(round)
@@ -96,10 +96,10 @@ const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
 
 const shareOneStream = Effect.fnUntraced(function* (world: World) {
   const ends = yield* Effect.forEach(numbers(50), (i) =>
-    startReport(world, { mode: i % 2 === 0 ? readOnly : byDefault, before: [], after: [parts[i % parts.length]!] })
+    startReport(world, { mode: i % 2 === 0 ? readOnly : byDefault, before: [], after: [subjects[i % subjects.length]!] })
   )
   // Those that end must not take the past from the others.
-  for (const end of world.random.shuffle(ends)) yield* Effect.andThen(world.writeMany(1, parts), end)
+  for (const end of world.random.shuffle(ends)) yield* Effect.andThen(world.writeMany(1, subjects), end)
   const { streams } = world.tap
   assert.ok(streams.maxOpen <= 1, `${streams.maxOpen} streams were open at once`)
   yield* world.orHangs(
@@ -112,7 +112,7 @@ const shareOneStream = Effect.fnUntraced(function* (world: World) {
 export const suite = (name: string, { rounds = 2, run = Effect.runPromise, store }: Options): void => {
   const law = (
     text: string,
-    used: ReadonlyArray<Part>,
+    used: ReadonlyArray<Subject>,
     test: (world: World) => Effect.Effect<unknown, unknown, Scope.Scope>,
     limits: Partial<Limits> = {}
   ) =>
@@ -122,18 +122,18 @@ export const suite = (name: string, { rounds = 2, run = Effect.runPromise, store
     })
 
   describe(`${name} > readers`, () => {
-    law("each result is of one version, and no writer waits", parts, (world) =>
-      playRounds(world, parts, scale * rounds * parts.length)
+    law("each result is of one version, and no writer waits", subjects, (world) =>
+      playRounds(world, subjects, scale * rounds * subjects.length)
     )
     law("the same holds for streams and ranges of many pages", [plainMap, largeMap], (world) =>
       playRounds(world, [largeMap], scale * 2)
     )
-    law("a snapshot outlives more commits than the log keeps", parts.slice(0, 4), outlivesLog, { recentCommits })
+    law("a snapshot outlives more commits than the log keeps", subjects.slice(0, 4), outlivesLog, { recentCommits })
     law(
       "a snapshot outlives large commits, floods and a drop in another collection",
-      parts.slice(0, 4),
+      subjects.slice(0, 4),
       outlivesOtherCollections
     )
-    law("50 reports share one stream of changes, which ends with them", parts, shareOneStream)
+    law("50 reports share one stream of changes, which ends with them", subjects, shareOneStream)
   })
 }

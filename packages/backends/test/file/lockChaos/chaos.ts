@@ -37,9 +37,11 @@ export interface Report extends LockChaos.Verdict {
   readonly skewed: number
   /** Results of the histories, as reported by the processes. A killed process does not report its last few. */
   readonly tally: LockChaos.Tally
-  /** Sessions of the dead that are gone, and the rounds of an observer that the slowest took, of `LockChaos.maxRounds`. */
+  /**
+   * Sessions of the dead that are gone, and the polls of an observer that the slowest took, of `LockChaos.maxPolls`.
+   */
   readonly deadGone: number
-  readonly maxRounds: number
+  readonly maxPolls: number
 }
 
 /** If no process makes progress for this long, it counts as a deadlock. */
@@ -137,7 +139,7 @@ class Worker {
 export const chaos = async (options: Options): Promise<Report> => {
   const random = new Prng(options.seed)
   const wrong: Array<string> = []
-  const rounds = new LockChaos.CleanupObserver()
+  const cleanups = new LockChaos.CleanupObserver()
   let done = 0
   let lastDone = performance.now()
   let started = 0
@@ -189,11 +191,11 @@ export const chaos = async (options: Options): Promise<Report> => {
         victim.child.kill("SIGKILL")
         await victim.exited
         workers = workers.filter((worker) => worker !== victim)
-        for (const sid of victim.sessions) rounds.addDeadSession(sid)
+        for (const sid of victim.sessions) cleanups.addDeadSession(sid)
         start()
       } else {
         // A process that is paused in a commit would keep all others from removing the dead in time.
-        while (rounds.remainingSessions > 0 && rounds.mostRounds <= LockChaos.maxRounds) await pause(5)
+        while (cleanups.remainingSessions > 0 && cleanups.mostPolls <= LockChaos.maxPolls) await pause(5)
         faults.pauses++
         victim.child.kill("SIGSTOP")
         // The pause is longer than the lease. Another process removes this session, and the process wakes up in the
@@ -212,16 +214,16 @@ export const chaos = async (options: Options): Promise<Report> => {
   }
   try {
     const program = Effect.gen(function* () {
-      const observer = yield* Effect.forkChild(rounds.run(options.leaseMillis))
+      const observer = yield* Effect.forkChild(cleanups.run(options.leaseMillis))
       yield* Effect.promise(drive)
-      // The last dead are waited for as all others, in the observer's own rounds.
-      for (let i = 0; i < 2000 && rounds.remainingSessions > 0; i++) yield* Effect.sleep(options.leaseMillis / 8)
+      // The last dead are waited for as all others, in the observer's own polls.
+      for (let i = 0; i < 2000 && cleanups.remainingSessions > 0; i++) yield* Effect.sleep(options.leaseMillis / 8)
       yield* Fiber.interrupt(observer)
       const standing = yield* LockChaos.tree.status
       if (standing.length > 0) wrong.push(`${standing.length} tickets are left in line when all are gone`)
-      if (rounds.mostRounds > LockChaos.maxRounds)
-        wrong.push(`a dead session was there for ${rounds.mostRounds} quarters of a lease`)
-      if (rounds.remainingSessions > 0) wrong.push(`${rounds.remainingSessions} dead sessions are still there`)
+      if (cleanups.mostPolls > LockChaos.maxPolls)
+        wrong.push(`a dead session was there for ${cleanups.mostPolls} quarters of a lease`)
+      if (cleanups.remainingSessions > 0) wrong.push(`${cleanups.remainingSessions} dead sessions are still there`)
       return LockChaos.validate(yield* LockChaos.entries)
     })
     const verdict = await Effect.runPromise(Effect.provide(program, layer))
@@ -232,8 +234,8 @@ export const chaos = async (options: Options): Promise<Report> => {
       ...faults,
       skewed: everyone.filter(({ isSkewed }) => isSkewed).length,
       tally: sum(everyone.map(({ tally }) => tally)),
-      deadGone: rounds.removedSessions,
-      maxRounds: rounds.mostRounds
+      deadGone: cleanups.removedSessions,
+      maxPolls: cleanups.mostPolls
     }
   } finally {
     for (const { child } of workers) child.kill("SIGKILL")

@@ -35,7 +35,8 @@ const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, 
 const flag = Schema.optionalKey(Schema.Literal(true))
 
 /**
- * The fields of a `JobMetadata`, in the order in which a line has them. The fields about a current run are not exported.
+ * The fields of a `JobMetadata`, in the order in which a line has them. The fields about a current run are not
+ * exported.
  */
 const metadata = {
   name: Schema.optionalKey(Schema.String),
@@ -94,9 +95,9 @@ const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])
 
 /**
- * Returns the metadata of an active job as it is exported: without its current run. If the job was cancelled during that
- * run, it is exported as delayed and due. The scheduler of the importing store then ends it, and tells its group and
- * its parents. The import can't do that itself, because their lines may come later.
+ * Returns the metadata of an active job as it is exported: without its current run. If the job was cancelled during
+ * that run, it is exported as delayed and due. The scheduler of the importing store then ends it, and tells its group
+ * and its parents. The import can't do that itself, because their lines may come later.
  */
 const afterRun = (active: JobMetadata): JobMetadata => {
   const { postponed, ...metadata } = withoutRun(active)

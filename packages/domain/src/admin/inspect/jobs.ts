@@ -98,10 +98,7 @@ export interface Sample {
   readonly sent: ReadonlyArray<SentJob>
 }
 
-/**
- * The most jobs of each list in a sample, and the most permits that it reads. A permit is a cell that a group has for
- * each job that it lets run.
- */
+/** The most jobs of each list in a sample, and the most permits of groups that it reads. */
 const sampled = { jobs: 50, permits: 2_048 }
 
 /**

@@ -11,7 +11,7 @@
  * | 5 bigint | sign byte (00 or 01 for negative), magnitude, big endian, no leading zero byte |
  * | 6 binary | SchemaBinary, default mode |
  * | 7 JSON text | UTF-8: Weft's own records |
- * | 8 job | a record and a value (`jobs/stored/JobValue.ts`) |
+ * | 8 job | metadata and a value (`jobs/stored/JobValue.ts`) |
  */
 
 /** Codec bytes. 1 is `Value.counterCodec`. */

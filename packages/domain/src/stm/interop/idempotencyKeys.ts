@@ -5,8 +5,7 @@
  * key, the vendor would answer with the cancelled booking.
  *
  * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
- * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts a number, the generation of the step, before the hashed
- * text.
+ * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts the step's generation number before the hashed text.
  */
 import type { WebCrypto } from "effect/crypto/WebCrypto"
 

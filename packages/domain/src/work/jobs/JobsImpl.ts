@@ -446,9 +446,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         )
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
-      // A worker has only one dispatch in flight. So if several handler calls may run at once, two workers feed them, each
-      // with half of the capacity. The store then commits the dispatch of one while this process runs the jobs of the
-      // other.
+      // A worker has only one dispatch in flight. So if several handler calls may run at once, two workers feed them,
+      // each with half of the capacity. The store then commits the dispatch of one while this process runs the jobs of
+      // the other.
       const { limits, permits } = batches
       const work = this.#work(run, { ...options, permits, concurrency: limits.size * Math.ceil(limits.calls / 2) })
       return limits.calls === 1 ? work : Effect.raceFirst(work, work)

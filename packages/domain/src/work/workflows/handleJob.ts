@@ -178,8 +178,8 @@ const suspend = Effect.fnUntraced(function* (
 })
 
 /**
- * Returns the generation of an idempotency key: a number that becomes part of the key. It grows when a parent starts a
- * child again, so that the steps that were undone get new keys (`reopen.ts`). Other steps keep their old generation.
+ * Returns the generation of an idempotency key. When a parent starts a child again, only the steps that were undone get
+ * a new generation (`reopen.ts`).
  *
  * So this function must find the step that a key belongs to. Inside a step, it is that step. Code outside a step may
  * compute the key of a step by its name, and a compensation may compute the key of the step that it undoes. Both must

@@ -33,7 +33,7 @@ const addTwo = (queue: typeof jobs) => Effect.andThen(queue.add(1), queue.add(2)
 
 const waiters: Readonly<Record<string, Waiter>> = {
   "a worker without jobs": jobs.worker(nothing),
-  "workers with free slots": Effect.andThen(jobs.add(1), twice(jobs.worker(nothing, { concurrency: 8 }))),
+  "workers with free permits": Effect.andThen(jobs.add(1), twice(jobs.worker(nothing, { concurrency: 8 }))),
   "a worker of a paused queue": Effect.all([addTwo(jobs), jobs.pause, jobs.worker(nothing)]),
   "a worker of a queue with a limit, without jobs": single.worker(nothing, { concurrency: 4 }),
   "a worker at maxActive": Effect.andThen(

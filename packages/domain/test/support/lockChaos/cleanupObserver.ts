@@ -1,6 +1,6 @@
 /**
- * Measures how long the data of dead processes stays in the store, in a test that kills processes. An observer looks at
- * regular intervals (rounds) and counts them. So the result does not depend on the speed of the machine.
+ * Measures how long the data of dead processes stays in the store, in a test that kills processes. An observer polls
+ * the store, and counts its polls. So the result does not depend on the speed of the machine.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -19,26 +19,26 @@ export const countRemaining = (sid: string): Effect.Effect<number, StoreError, S
     return cleanups + Number(tx.get(Cells.existsKey(sid)) !== undefined)
   })
 
-/** The data of a dead session must be gone after so many rounds, which take two leases. */
-export const maxRounds = 8
+/** The data of a dead session must be gone after so many polls, which take two leases. */
+export const maxPolls = 8
 
 /**
  * A process that observes others. It has a session, so it also removes dead ones. Every quarter of a lease by its own
- * clock, it looks at the sessions that it was told of. On a busy machine, its clock and its rounds slow down together.
+ * clock, it looks at the sessions that it was told of. On a busy machine, its clock and its polls slow down together.
  */
 export class CleanupObserver {
-  /** The most rounds in which a dead session was still there. Two leases are `maxRounds`. */
-  mostRounds = 0
+  /** The most polls in which a dead session was still there. Two leases are `maxPolls`. */
+  mostPolls = 0
   /** Dead sessions whose data is gone. */
   removedSessions = 0
-  private readonly roundsBySession = new Map<string, number>()
+  private readonly pollsBySession = new Map<string, number>()
 
   get remainingSessions(): number {
-    return this.roundsBySession.size
+    return this.pollsBySession.size
   }
 
   addDeadSession(sid: string): void {
-    this.roundsBySession.set(sid, 0)
+    this.pollsBySession.set(sid, 0)
   }
 
   readonly run = (leaseMillis: number): Effect.Effect<never, StoreError, Store> =>
@@ -46,13 +46,13 @@ export class CleanupObserver {
       yield* Sessions.current(Store)
       for (;;) {
         yield* Effect.sleep(Duration.millis(leaseMillis / 4))
-        for (const [sid, rounds] of this.roundsBySession) {
+        for (const [sid, polls] of this.pollsBySession) {
           if ((yield* countRemaining(sid)) === 0) {
-            this.roundsBySession.delete(sid)
+            this.pollsBySession.delete(sid)
             this.removedSessions++
           } else {
-            this.roundsBySession.set(sid, rounds + 1)
-            this.mostRounds = Math.max(this.mostRounds, rounds + 1)
+            this.pollsBySession.set(sid, polls + 1)
+            this.mostPolls = Math.max(this.mostPolls, polls + 1)
           }
         }
       }

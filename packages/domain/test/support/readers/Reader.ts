@@ -6,8 +6,8 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { Tx } from "../../../src/index.ts"
 import type { Prng } from "../../../testing/Prng.ts"
-import { plainMap, readOfManyKeys } from "./keyedParts.ts"
-import type { Part, Run } from "./Part.ts"
+import { plainMap, readOfManyKeys } from "./keyedSubjects.ts"
+import type { Subject, Run } from "./Subject.ts"
 import { type Call, toPlain } from "./Timeline.ts"
 import type { World } from "./World.ts"
 
@@ -47,7 +47,7 @@ export const modes: ReadonlyArray<Mode> = [
 ]
 
 export const reading = (read: Call): Body => ({
-  text: `${read.part.name}.${read.text}`,
+  text: `${read.subject.name}.${read.text}`,
   reads: [read],
   effect: Effect.map(read.effect, (result) => [toPlain(result)])
 })
@@ -68,21 +68,21 @@ export const all = (bodies: ReadonlyArray<Body>, isConcurrent = false): Body => 
 })
 
 /** The start of a long body. */
-export const manyKeys = reading({ ...readOfManyKeys, part: plainMap })
+export const manyKeys = reading({ ...readOfManyKeys, subject: plainMap })
 
-/** Returns one read of each kind, of each part. */
-export const everything = (parts: ReadonlyArray<Part>, random: Prng, pause = Effect.void): Body =>
-  all(parts.flatMap((part) => part.reads(random, pause).map((read) => reading({ ...read, part }))))
+/** Returns one read of each kind, of each subject. */
+export const everything = (subjects: ReadonlyArray<Subject>, random: Prng, pause = Effect.void): Body =>
+  all(subjects.flatMap((subject) => subject.reads(random, pause).map((read) => reading({ ...read, subject }))))
 
 /** Draws a body of `size` reads, with pauses, concurrent fibers and branches. */
-export const drawBody = (parts: ReadonlyArray<Part>, random: Prng, size: number, pause: Effect.Effect<void>): Body => {
+export const drawBody = (subjects: ReadonlyArray<Subject>, random: Prng, size: number, pause: Effect.Effect<void>): Body => {
   if (size === 1) {
-    const part = random.pick(parts)
-    const read = reading({ ...random.pick(part.reads(random, random.chance(0.5) ? pause : Effect.void)), part })
+    const subject = random.pick(subjects)
+    const read = reading({ ...random.pick(subject.reads(random, random.chance(0.5) ? pause : Effect.void)), subject })
     return random.chance(0.25) ? all([read, pausing(pause)]) : read
   }
   const firstSize = random.between(1, size - 1)
-  const [first, second] = [drawBody(parts, random, firstSize, pause), drawBody(parts, random, size - firstSize, pause)]
+  const [first, second] = [drawBody(subjects, random, firstSize, pause), drawBody(subjects, random, size - firstSize, pause)]
   const both = all([first, second], random.chance(0.3))
   const around = (name: string, effect: Run<Results>): Body => ({ ...both, text: `${name}(${both.text})`, effect })
   switch (random.below(10)) {

@@ -1,15 +1,15 @@
 /** The states that the models have had, in the order of the writes. It decides whether a reader's result is one of them. */
 import { isDeepStrictEqual } from "node:util"
 import { type Step, toComparable } from "../collections/subjects/Subject.ts"
-import { numbers, type Part } from "./Part.ts"
+import { numbers, type Subject } from "./Subject.ts"
 
-/** A read or a write, with the part that it belongs to. */
+/** A read or a write, with the subject that it belongs to. */
 export interface Call extends Step<any> {
-  readonly part: Part
+  readonly subject: Subject
 }
 
 interface State {
-  readonly models: ReadonlyMap<Part, unknown>
+  readonly models: ReadonlyMap<Subject, unknown>
   readonly period: number
   /** What has led to this state. */
   readonly cause: string
@@ -18,7 +18,7 @@ interface State {
 /** A result as it survives JSON, so that a server can send it. */
 export const toPlain = (result: unknown): unknown => JSON.parse(JSON.stringify(toComparable(result)))
 
-const textOf = ({ part, text }: Call): string => `${part.name}.${text}`
+const textOf = ({ subject, text }: Call): string => `${subject.name}.${text}`
 
 export class Timeline {
   private readonly states: Array<State> = [{ models: new Map(), period: 0, cause: "the start" }]
@@ -34,17 +34,17 @@ export class Timeline {
     return this.states.at(-1)!.period
   }
 
-  modelOf(part: Part, state = this.newest): unknown {
-    return this.states[state]!.models.get(part) ?? part.empty
+  modelOf(subject: Subject, state = this.newest): unknown {
+    return this.states[state]!.models.get(subject) ?? subject.empty
   }
 
   /** Adds the state that one commit makes of the state `from`. Call it before the commit is sent. */
   add(writes: ReadonlyArray<Call>, from = this.newest): void {
     const { period } = this
     const models = new Map(this.states[from]!.models)
-    for (const { model, part } of writes) {
-      models.set(part, structuredClone(models.get(part) ?? part.empty))
-      model(models.get(part), period)
+    for (const { model, subject } of writes) {
+      models.set(subject, structuredClone(models.get(subject) ?? subject.empty))
+      model(models.get(subject), period)
     }
     this.states.push({ models, period, cause: writes.map(textOf).join(" and ") })
   }
@@ -61,7 +61,7 @@ export class Timeline {
   }
 
   private expected(read: Call, state: number, period = this.states[state]!.period): unknown {
-    return toPlain(read.model(this.modelOf(read.part, state), period))
+    return toPlain(read.model(this.modelOf(read.subject, state), period))
   }
 
   /**

@@ -14,7 +14,7 @@ import * as Semaphore from "effect/Semaphore"
 import { Backend, Store, type StoreOptions, Tx } from "../../../src/index.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
-import { maxCopies, numbers, type Part, periodMillis, type Run, type Write } from "./Part.ts"
+import { maxCopies, numbers, type Subject, periodMillis, type Run, type Write } from "./Subject.ts"
 import { Tap } from "./Tap.ts"
 import { type Call, Timeline } from "./Timeline.ts"
 
@@ -77,18 +77,18 @@ export class World {
     this.startMillis = this.clock.currentTimeMillisUnsafe()
   }
 
-  /** Starts the processes, and fills the parts. In a `Sim`, time passes by sleeping. Elsewhere the clock jumps. */
+  /** Starts the processes, and fills the subjects. In a `Sim`, time passes by sleeping. Elsewhere the clock jumps. */
   static readonly make = Effect.fnUntraced(function* (
     options: Options,
-    parts: ReadonlyArray<Part>,
+    subjects: ReadonlyArray<Subject>,
     seed = Prng.chooseSeed()
   ) {
     const world = new World(options, seed, yield* Effect.context<Scope.Scope>())
     world.other = yield* world.open(options.backend, (backend) => backend)
-    for (const part of parts) {
-      yield* world.commit([{ ...part.fill(world.random), part }], { isOwn: false })
+    for (const subject of subjects) {
+      yield* world.commit([{ ...subject.fill(world.random), subject }], { isOwn: false })
       // The first read of an index builds it.
-      for (const { effect } of part.reads(world.random, Effect.void)) yield* world.inOther(effect)
+      for (const { effect } of subject.reads(world.random, Effect.void)) yield* world.inOther(effect)
     }
     yield* world.restart
     return world
@@ -174,18 +174,18 @@ export class World {
       let acknowledged = timeline.newest - copies
       const one = Effect.map(effect, () => void (timeline.acknowledged = ++acknowledged))
       const all = Effect.replicateEffect(one, copies, { concurrency: "unbounded" })
-      const message = `A writer waits for a reader: ${first!.part.name}.${first!.text}`
+      const message = `A writer waits for a reader: ${first!.subject.name}.${first!.text}`
       yield* Effect.orDie(this.orHangs(isOwn ? this.inOwn(all) : this.inOther(all), message, 0.5))
     }
   )
 
-  /** Draws a write of one or two of the parts, and commits it. */
-  write(parts: ReadonlyArray<Part>, random: Prng.Prng, isOwn = random.chance(0.5)): Effect.Effect<void> {
-    const draw = (part: Part) => ({ ...random.pick(part.writes(random, this.timeline.modelOf(part))), part })
+  /** Draws a write of one or two of the subjects, and commits it. */
+  write(subjects: ReadonlyArray<Subject>, random: Prng.Prng, isOwn = random.chance(0.5)): Effect.Effect<void> {
+    const draw = (subject: Subject) => ({ ...random.pick(subject.writes(random, this.timeline.modelOf(subject))), subject })
     return this.alone(
       Effect.suspend(() => {
         const writes = random
-          .shuffle(parts)
+          .shuffle(subjects)
           .slice(0, random.pick([1, 1, 2]))
           .map(draw)
         const copies = random.chance(0.2) && writes[0]!.halfway === undefined ? maxCopies : 1
@@ -194,7 +194,7 @@ export class World {
     )
   }
 
-  writeMany(count: number, parts: ReadonlyArray<Part>, random = this.random): Effect.Effect<void> {
-    return Effect.forEach(numbers(count), () => this.write(parts, random), { discard: true })
+  writeMany(count: number, subjects: ReadonlyArray<Subject>, random = this.random): Effect.Effect<void> {
+    return Effect.forEach(numbers(count), () => this.write(subjects, random), { discard: true })
   }
 }

@@ -6,9 +6,9 @@ import * as Latch from "effect/Latch"
 import * as Result from "effect/Result"
 import type * as Scope from "effect/Scope"
 import { StoreError } from "../../../src/index.ts"
-import { plainMap } from "./keyedParts.ts"
-import type { Part } from "./Part.ts"
-import { parts } from "./parts.ts"
+import { plainMap } from "./keyedSubjects.ts"
+import type { Subject } from "./Subject.ts"
+import { subjects } from "./subjects.ts"
 import { all, check, everything, manyKeys, type Mode, modes, pausing } from "./Reader.ts"
 import { playRounds } from "./rounds.ts"
 import type { World } from "./World.ts"
@@ -16,15 +16,15 @@ import type { World } from "./World.ts"
 export interface Report {
   readonly mode: Mode
   /** What it reads before its stop, beside the plain map, and after it. */
-  readonly before: ReadonlyArray<Part>
-  readonly after: ReadonlyArray<Part>
+  readonly before: ReadonlyArray<Subject>
+  readonly after: ReadonlyArray<Subject>
   /** How often the body may run more than that of an undisturbed reader. Default 0. */
   readonly restarts?: number
 }
 
 /** A write of the other process that always changes the plain map. */
 const refill = (world: World): Effect.Effect<void> =>
-  world.alone(Effect.suspend(() => world.commit([{ ...plainMap.fill(world.random), part: plainMap }], {})))
+  world.alone(Effect.suspend(() => world.commit([{ ...plainMap.fill(world.random), subject: plainMap }], {})))
 
 /**
  * Starts a report, and returns when it has stopped. A write overtakes each run of its body before that, so the report reads
@@ -51,9 +51,12 @@ export const startReport = Effect.fnUntraced(function* (world: World, { after, b
 })
 
 export interface Fault {
-  /** What the reports read before the fault, and after it. Writers change both, before and after it. Default: all parts. */
-  readonly before?: ReadonlyArray<Part>
-  readonly after?: ReadonlyArray<Part>
+  /**
+   * What the reports read before the fault, and after it. Writers change both, before and after it. Default: all
+   * subjects.
+   */
+  readonly before?: ReadonlyArray<Subject>
+  readonly after?: ReadonlyArray<Subject>
   /** Must return only when the store takes writes again. */
   readonly fault: Effect.Effect<unknown, unknown, Scope.Scope>
   /** Whether a report may end with this error. Default: `isLostByReadOnly`. */
@@ -72,14 +75,14 @@ export const isLostByReadOnly = (error: StoreError, mode: Mode): boolean => mode
  */
 export const throughFault = Effect.fnUntraced(function* (
   world: World,
-  { after = parts, before = parts, fault, mayFail = isLostByReadOnly }: Fault
+  { after = subjects, before = subjects, fault, mayFail = isLostByReadOnly }: Fault
 ) {
   const ends = yield* Effect.forEach(modes, (mode) =>
     startReport(world, { mode, before, after, restarts: mode.isReadOnly === true ? 0 : 2 })
   )
   // Each report may read the plain map. So its stream of changes passes the other writes, even those that it may not see.
   const writeEach = Effect.andThen(
-    Effect.forEach(new Set([...before, ...after]), (part) => world.writeMany(1, [part])),
+    Effect.forEach(new Set([...before, ...after]), (subject) => world.writeMany(1, [subject])),
     refill(world)
   )
   yield* Effect.all([writeEach, fault, writeEach])
@@ -107,9 +110,9 @@ export const throughLoss = Effect.fnUntraced(function* (
 ) {
   yield* detach
   const kept = world.timeline.newest
-  yield* world.writeMany(parts.length, parts)
+  yield* world.writeMany(subjects.length, subjects)
   const fault = Effect.map(promote, () => world.timeline.goBackTo(kept))
   const failed = yield* throughFault(world, { fault })
-  yield* playRounds(world, parts, 4)
+  yield* playRounds(world, subjects, 4)
   return failed
 })

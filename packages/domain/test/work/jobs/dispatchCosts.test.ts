@@ -1,4 +1,4 @@
-/** What the dispatches of one worker read and write for plain jobs, groups and flows. In simulated time, so counts are exact. */
+/** What a worker's dispatches read and write for plain jobs, groups and flows. Simulated time makes counts exact. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -19,7 +19,9 @@ const jobs = DJobs.make("jobs", { value: Schema.Union([Schema.Int, Schema.String
 const { active } = new JobCells(jobs.name).lists
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
-/** Works off what `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before it. */
+/**
+ * Works off what `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before it.
+ */
 const dispatchesOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
   const sim = new Sim({ taskMillis: 0.001 })
   const server = MemoryBackend.make()

@@ -148,13 +148,13 @@ it("no job starts after a pause, paused workers rest, and a hold that has ended 
       const { producer, started, workers } = yield* start(4)
       const roundTrips = () => workers.slice(0, -1).reduce((sum, { calls }) => sum + calls.roundTrips, 0)
       yield* producer.run(Tx.transact(Effect.forEach(upTo(300), (n) => jobs.add(n))))
-      const costOfFiveRounds = Effect.gen(function* () {
+      const costOfFiveDispatches = Effect.gen(function* () {
         yield* Effect.sleep(30)
         const before = { roundTrips: roundTrips(), started: started.length }
         yield* Effect.sleep(5 * 22)
         return { roundTrips: roundTrips() - before.roundTrips, started: started.length - before.started }
       })
-      const plain = yield* costOfFiveRounds
+      const plain = yield* costOfFiveDispatches
       yield* producer.run(jobs.pause)
       const { waiting } = yield* producer.run(jobs.counts)
       yield* Effect.sleep(100)
@@ -163,7 +163,7 @@ it("no job starts after a pause, paused workers rest, and a hold that has ended 
       expect([started.length, roundTrips()]).toEqual([300 - waiting, resting])
       yield* producer.run(Tx.transact(Effect.andThen(jobs.resume, jobs.hold(50))))
       yield* Effect.sleep(50)
-      expect(yield* costOfFiveRounds).toEqual(plain)
+      expect(yield* costOfFiveDispatches).toEqual(plain)
     })
   ))
 

@@ -180,8 +180,8 @@ const takeTokens = ({ run }: Process) =>
   })
 
 const countTokens = (takes: ReadonlyArray<Effect.Effect<ReadonlyArray<boolean>, unknown>>, seconds: number) =>
-  Effect.map(Effect.replicateEffect(Effect.tap(Effect.all(takes), Effect.sleep(5 * second)), seconds / 5), (rounds) =>
-    [0, 1].map((kind) => rounds.flat().filter((got) => got[kind]).length)
+  Effect.map(Effect.replicateEffect(Effect.tap(Effect.all(takes), Effect.sleep(5 * second)), seconds / 5), (results) =>
+    [0, 1].map((kind) => results.flat().filter((got) => got[kind]).length)
   )
 
 describe("a store without a clock", () => {

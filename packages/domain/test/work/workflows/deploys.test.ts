@@ -3,7 +3,7 @@ import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, fails, law, millisOf, type Part } from "./laws.ts"
+import { all, aWhile, beside, fails, law, millisOf, type Code } from "./laws.ts"
 
 const grace = "10 seconds"
 
@@ -37,7 +37,7 @@ law("a time limit still ends a step while its worker stops", function* ({ does, 
 
 for (const change of ["added", "renamed"] as const)
   law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
-    let middle: Part = does("charge")
+    let middle: Code = does("charge")
     const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
     yield* Effect.all([it.work, it.start, aWhile])
     middle = change === "added" ? all(does("pay"), sleep("pause", 500), middle) : does("pay")
@@ -46,7 +46,7 @@ for (const change of ["added", "renamed"] as const)
   })
 
 law("the function sees only the real result of a step that was added", function* ({ log, note }) {
-  let added: Part = Effect.void
+  let added: Code = Effect.void
   const it = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
   yield* Effect.all([it.work, it.start, aWhile])
   added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : fails))
@@ -58,7 +58,7 @@ law("another execution gets only the real result of a step that was added", func
   const other = yield* scenario(() => signal("price"), { workflow: "Other" })
   const price = DurableDeferred.make("price", { success: Schema.String })
   const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
-  let added: Part = Effect.void
+  let added: Code = Effect.void
   const it = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
   yield* Effect.all([other.work, other.start, it.work, it.start, aWhile])
   added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
@@ -69,7 +69,7 @@ law("another execution gets only the real result of a step that was added", func
 })
 
 law("a step that was removed is no old name of a later one", function* ({ does, log }) {
-  let removed: Part = does("old")
+  let removed: Code = does("old")
   const it = yield* scenario(() => all(removed, signal("go"), does("ship")))
   yield* Effect.all([it.work, it.start, aWhile])
   removed = Effect.void

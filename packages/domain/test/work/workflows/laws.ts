@@ -10,10 +10,10 @@ import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { logged, type scenario, step } from "../../support/workflows/support.ts"
 
-export type Part = Effect.Effect<unknown, unknown, any>
+export type Code = Effect.Effect<unknown, unknown, any>
 
-export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discard: true })
-export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
+export const all = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { discard: true })
+export const beside = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
 export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
@@ -34,7 +34,7 @@ const toolsOf = (log: Array<string>) => {
     note,
     does: (name: string) => logged(log, name),
     slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
-    undone: (self: Part, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
+    undone: (self: Code, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
     counts: { calls: 0 }
   }
 }

@@ -6,9 +6,9 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, step } from "../../support/workflows/support.ts"
-import { all, aWhile, fails, law, type Part, resumeWith } from "./laws.ts"
+import { all, aWhile, fails, law, type Code, resumeWith } from "./laws.ts"
 
-const whyNot = (self: Part) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
+const whyNot = (self: Code) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
 
 law("a list has all executions in its state, and only those of its engine", function* () {
   const body = (key: string) => (key === "a" ? fails : signal("go"))
@@ -58,7 +58,7 @@ law("a caller whose execution is removed meanwhile does not wait for ever", func
 })
 
 law("a refused resume has a command for the shell, and mended code goes on without a step", function* ({ does, log }) {
-  let rest: Part = Effect.die("a bug")
+  let rest: Code = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))
   const it = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })
   yield* Effect.all([it.work, it.start, aWhile])

@@ -11,20 +11,20 @@ import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, fails, law, type Part } from "./laws.ts"
+import { all, aWhile, beside, fails, law, type Code } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const queue = DQueue.make("queue", { value: Schema.Int })
 const latch = Coordination.latch("latch", { count: 1 })
 const adds = counter.add(1)
-const twice = (part: Part) => all(part, part)
+const twice = (part: Code) => all(part, part)
 const nothing = step("nothing", Effect.void)
 
 const takeToken = RateLimiterStore.use((it) =>
   it.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
 )
 
-const onlyInSteps: Record<string, Part> = {
+const onlyInSteps: Record<string, Code> = {
   "a lock": Lock.write("/a").withLock(adds),
   "a lock in a scope": all(Lock.write("/a").scoped, adds),
   "a local lock": LocalLock.make("local").write("/a").withLock(adds),
@@ -50,7 +50,7 @@ for (const [what, part] of Object.entries(onlyInSteps))
     assert.strictEqual(yield* counter.get, 1)
   })
 
-const mistakes: Record<string, readonly [Part, RegExp]> = {
+const mistakes: Record<string, readonly [Code, RegExp]> = {
   "a lock": [Lock.write("/a").withLock(nothing), /outside a step/],
   "a rate limiter": [Effect.provide(takeToken, WeftRateLimiter.layerStore()), /writes to a store/],
   "a wait under the lock of a step": [step("outer", Lock.write("/a").withLock(signal("go"))), /which has taken/],
@@ -88,7 +88,7 @@ law("a loop that is mended as its error says charges no iteration twice", functi
   assert.deepStrictEqual(log, ["0", "1"])
 })
 
-const insideRetry: Record<string, (index: string, work: Part) => Part> = {
+const insideRetry: Record<string, (index: string, work: Code) => Code> = {
   "a time limit": (index, work) =>
     DurableDeferred.raceAll({
       name: `race${index}`,

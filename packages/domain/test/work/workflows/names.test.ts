@@ -5,9 +5,9 @@ import { Activity, DurableDeferred } from "effect/workflow"
 import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, law, type Part } from "./laws.ts"
+import { all, aWhile, beside, law, type Code } from "./laws.ts"
 
-const inRace = (wait: Part, i: number) =>
+const inRace = (wait: Code, i: number) =>
   DurableDeferred.raceAll({
     name: `iteration ${i}`,
     success: Schema.Any,
@@ -15,7 +15,7 @@ const inRace = (wait: Part, i: number) =>
     effects: [wait, sleep(`limit ${i}`, 60_000)]
   })
 
-const places: Record<string, (wait: Part, i: number) => Part> = {
+const places: Record<string, (wait: Code, i: number) => Code> = {
   "the function": (wait) => wait,
   "a fork": (wait) => Effect.flatMap(Effect.forkChild(wait), Fiber.join),
   "a race": (wait, i) => Effect.raceFirst(wait, sleep(`limit ${i}`, 60_000)),
@@ -72,18 +72,18 @@ for (const [seconds, expected] of [
   })
 
 interface Rewrite {
-  readonly refused: Part
+  readonly refused: Code
   readonly advice: string
-  readonly mended: Part
+  readonly mended: Code
   /** The work of both versions together. */
   readonly work: ReadonlyArray<string>
 }
 
-const retry = (self: Part) => Activity.retry(self, { times: 3 })
+const retry = (self: Code) => Activity.retry(self, { times: 3 })
 const permit = Coordination.semaphore("permits", { permits: 2 }).take()
 
 /** `work` logs its name, and fails in the first so many attempts. */
-const rewrites: Record<string, (work: (name: string, failures?: number) => Part) => Rewrite> = {
+const rewrites: Record<string, (work: (name: string, failures?: number) => Code) => Rewrite> = {
   "a wait after a released lock": (work) => ({
     refused: step("call", all(Lock.write("/token").withLock(Effect.void), signal("hook"))),
     advice: "Effect.andThen(stepWithLock, wait)",
@@ -97,7 +97,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Part)
     work: ["call", "call"]
   }),
   "a wait for a signal after a race for it": (work) => {
-    const approved = (hook: Part) =>
+    const approved = (hook: Code) =>
       all(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
     return {
       refused: approved(signal("hook")),
@@ -107,7 +107,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Part)
     }
   },
   "one deadline in parallel races": (work) => {
-    const races = (limit: Part) =>
+    const races = (limit: Code) =>
       all(beside(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
     return {
       refused: races(sleep("limit", 10_000)),

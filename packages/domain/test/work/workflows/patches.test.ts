@@ -7,18 +7,18 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
 import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
 import { logged, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, law, type Part } from "./laws.ts"
+import { all, aWhile, beside, law, type Code } from "./laws.ts"
 
-const added = (log: Array<string>, name: string, before: Next): Part =>
+const added = (log: Array<string>, name: string, before: Next): Code =>
   Effect.when(logged(log, name), patched(name, { before }))
 
-const iterations = (iteration: (i: number) => Part) => Effect.forEach([1, 2, 3], iteration, { discard: true })
+const iterations = (iteration: (i: number) => Code) => Effect.forEach([1, 2, 3], iteration, { discard: true })
 
 const open = DSet.make("open", { value: Schema.Int })
 const schemas = { success: Schema.String, error: Schema.Never }
 
 /** Each of these waits for 10 seconds, or until the test opens its iteration. */
-const successors: Record<string, readonly [keyof Next, (name: string, i: number) => Part]> = {
+const successors: Record<string, readonly [keyof Next, (name: string, i: number) => Code]> = {
   "a sleep": ["sleep", (name) => sleep(name, 10_000)],
   "a signal": ["signal", (name) => signal(name)],
   "a step that waits for data": ["step", (name, i) => transactional(name, Effect.flatMap(open.has(i), Tx.check))],
@@ -47,7 +47,7 @@ law(
   function* ({ log }) {
     const child = yield* scenario(() => Effect.void, { workflow: "Child" })
     let isNew = false
-    const at = (before: Next, part: Part) =>
+    const at = (before: Next, part: Code) =>
       all(isNew ? added(log, `before ${Object.keys(before)}`, before) : Effect.void, part)
     const it = yield* scenario(() =>
       all(
@@ -87,7 +87,7 @@ law("each replay gets the first answer, and a wait of the same run does not coun
 for (const sees of ["both", "only the second"] as const)
   for (const place of ["before", "after"] as const)
     law(`an execution that sees ${sees} of two deploys skips a step ${place} the first one`, function* ({ log }) {
-      let middle = (_: number): Part => Effect.void
+      let middle = (_: number): Code => Effect.void
       const it = yield* scenario(() => iterations((i) => all(middle(i), signal(`go ${i}`))))
       yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
       const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))
@@ -102,7 +102,7 @@ for (const sees of ["both", "only the second"] as const)
 
 for (const sees of [true, false])
   law(`a second step names only the first, which the execution has ${sees ? "seen" : "missed"}`, function* ({ log }) {
-    let middle = (_: number): Part => Effect.void
+    let middle = (_: number): Code => Effect.void
     const it = yield* scenario(() => iterations((i) => all(middle(i), signal(`go ${i}`))))
     yield* Effect.all([it.work, it.start, it.send("go 1"), aWhile])
     const first = (middle = (i) => added(log, `a ${i}`, { signal: `go ${i}` }))

@@ -3,7 +3,7 @@ import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
+import { all, asChild, aWhile, beside, fails, law, type Code, resumeWith } from "./laws.ts"
 
 /** A step that fails so many times, with a new object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
@@ -12,7 +12,7 @@ const flaky = (log: Array<string>, name: string, failures = 1) =>
     Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
   )
 
-const family = Effect.fnUntraced(function* (body: () => Part, options?: { readonly keep: number }) {
+const family = Effect.fnUntraced(function* (body: () => Code, options?: { readonly keep: number }) {
   const child = yield* scenario(body, { ...options, workflow: "Child" })
   const parent = yield* scenario(() => asChild(child), { ...options, halts: true })
   yield* Effect.all([parent.work, child.work, parent.start, aWhile])
@@ -87,7 +87,7 @@ describe("the resume of a parent", () => {
   })
 
   law("asks if it can tell the cause for only one side of a race", function* ({ does }) {
-    let card: Part = Effect.fail("declined")
+    let card: Code = Effect.fail("declined")
     const charge = Effect.suspend(() => step("charge", card))
     const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
     const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
@@ -107,7 +107,7 @@ describe("the resume of a parent", () => {
 })
 
 describe("a resume", () => {
-  const forms: Record<string, (charge: Part, other: Part) => Part> = {
+  const forms: Record<string, (charge: Code, other: Code) => Code> = {
     "is passed on after a refund": (charge, other) => Effect.tapError(charge, () => other),
     "is passed on after a cleanup": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
     "is passed on after a race": (charge, other) =>

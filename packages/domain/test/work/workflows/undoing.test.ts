@@ -11,7 +11,7 @@ import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
 import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, fails, law, type Part } from "./laws.ts"
+import { all, asChild, aWhile, beside, fails, law, type Code } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const found: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
@@ -31,7 +31,7 @@ const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.
 
 describe("the journal knows what is owed", () => {
   law("an interrupt undoes the steps behind one that a deploy has added", function* ({ does, log, note, undone }) {
-    let added: Part = Effect.void
+    let added: Code = Effect.void
     const it = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
     yield* Effect.all([it.work, it.start, aWhile])
     added = undone(Activity.make({ name: "check", execute: note("check") }), "uncheck")
@@ -48,7 +48,7 @@ describe("the journal knows what is owed", () => {
   ] as const)
     law(`code with ${change} stalls the undoing, until it is rolled back`, function* ({ does, log, undone }) {
       const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
-      let part: Part = all(finalizer, charge)
+      let part: Code = all(finalizer, charge)
       const it = yield* scenario(() => all(part, signal("never")))
       yield* Effect.all([it.work, it.start, aWhile])
       part = {
@@ -87,7 +87,7 @@ describe("the journal knows what is owed", () => {
     )
 
   law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
-    let part: Part = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
+    let part: Code = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
     const it = yield* scenario(() => beside(part, fails))
     yield* Effect.all([it.work, it.start, aWhile])
     assert.match((yield* it.job)?.failure ?? "it has ended", /forked outside of it/)
@@ -119,7 +119,7 @@ describe("steps in flight settle before the undoing", () => {
       Workflow.withCompensation(transactional(`take ${i}`, counter.add(-1)), () =>
         Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
       )
-    const steps = Array.from({ length: 9 }, (_, i): Part => take(i))
+    const steps = Array.from({ length: 9 }, (_, i): Code => take(i))
     const it = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, fails), { concurrency: 3 }))
     yield* it.work
     for (const key of "012345") yield* Effect.flip(it.call(it.workflow.execute({ key })))
@@ -278,7 +278,7 @@ describe("nothing outlives its owner", () => {
     law(`a resume repeats all attempts of a failed ${kind}, with their backoffs`, function* ({ log, note }) {
       const bank = Effect.andThen(note("call"), Effect.fail("down"))
       const item = yield* queueWith(() => bank)
-      const retried = (self: Part) =>
+      const retried = (self: Code) =>
         Activity.retry(self, { name: "payment", schedule: Schedule.spaced("70 seconds"), times: 1 })
       const charge = retried(step("charge", bank))
       const child = yield* scenario(() => charge, { workflow: "Child" })
@@ -359,14 +359,14 @@ describe("what can't work is refused", () => {
   ] as const
   for (const [message, part] of refused)
     law(`with a defect: ${message.source}`, function* () {
-      const it = yield* scenario((): Part => part)
+      const it = yield* scenario((): Code => part)
       yield* it.work
       assert.match(String(yield* Effect.exit(it.result)), message)
       assert.strictEqual(yield* counter.get, 0)
     })
 
   law("a child that waits for its parent", function* () {
-    let parent: Part = Effect.void
+    let parent: Code = Effect.void
     const child = yield* scenario(() => parent, { workflow: "Child" })
     const it = yield* scenario(() => asChild(child))
     parent = asChild(it)

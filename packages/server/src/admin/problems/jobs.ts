@@ -49,20 +49,20 @@ const manyCrashes = 3
  */
 const manyPostponements = 10
 
-const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ record }) => record.name === name)
+const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
 
 /**
  * Words the number of jobs with one name, as in "at least 3 dead jobs". `own` are those with that name in `sample`, and
  * `sample` may have only some of the `total` jobs in that state.
  */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
-  if (own.length === sample.length && own[0]!.record.name === undefined) return some(Math.max(total, own.length), noun)
+  if (own.length === sample.length && own[0]!.metadata.name === undefined) return some(Math.max(total, own.length), noun)
   return `${sample.length < total ? "at least " : ""}${some(own.length, noun)}`
 }
 
 const whyFailed = (queue: string, job: InspectJobs.Job) =>
   Effect.map(InspectJobs.failedIn(queue, job), (process) =>
-    causeOf(job.record.failure, `Job ${JSON.stringify(job.id)}${process === undefined ? "" : ` in ${process}`}`)
+    causeOf(job.metadata.failure, `Job ${JSON.stringify(job.id)}${process === undefined ? "" : ` in ${process}`}`)
   )
 
 /**
@@ -82,7 +82,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
       ...(yield* whyFailed(queue.name, dead[0]!))
     })
   }
-  const times = failing[0]?.record.logged ?? 0
+  const times = failing[0]?.metadata.logged ?? 0
   if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
     const jobs = counted(failing, sample.failing, queue.failing, "job")
     const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
@@ -96,32 +96,32 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   const reported = fails(past.of("queue", queue.name, name), tolerance, nowMillis)
   if (answers.length > 0 || reported === undefined) return answers
   const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
-    ({ record }) => record.failure
+    ({ metadata }) => metadata.failure
   )
-  const { cause = reported.cause } = causeOf(failed?.record.failure)
+  const { cause = reported.cause } = causeOf(failed?.metadata.failure)
   // The reports show this problem until a job with this name succeeds, even if an operator has removed the failed jobs.
   // So it is only a warning.
   return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Answer]
 })
 
-const processOf = ({ processNames }: Look, { record }: InspectJobs.Job) =>
-  Effect.map(processNames, (nameOf) => nameOf?.(record.session!) ?? "a process")
+const processOf = ({ processNames }: Look, { metadata }: InspectJobs.Job) =>
+  Effect.map(processNames, (nameOf) => nameOf?.(metadata.session!) ?? "a process")
 
 /**
  * Reports the oldest of these active jobs if it has run for unusually long. `noun` is the word for a job in the
  * message.
  */
 export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs, noun: string) {
-  const [job] = jobs.toSorted((a, b) => a.record.started! - b.record.started!)
+  const [job] = jobs.toSorted((a, b) => a.metadata.started! - b.metadata.started!)
   if (job === undefined) return undefined
-  const millis = facts.nowMillis - job.record.started!
-  const usual = usualRun(facts.past.of("queue", facts.queue.name, job.record.name))
+  const millis = facts.nowMillis - job.metadata.started!
+  const usual = usualRun(facts.past.of("queue", facts.queue.name, job.metadata.name))
   if (!isLong(millis, usual)) return undefined
   const detail = `In ${yield* processOf(facts, job)}. ${usually(usual)}. If it hangs, end it, and give it a timeout`
   return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
 })
 
-const putOff = ({ nowMillis }: Look, { id, record: { added, postponements = 0 } }: InspectJobs.Job) => {
+const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 } }: InspectJobs.Job) => {
   const millis = nowMillis - added
   if (!isLate(millis) || postponements < manyPostponements * (millis < hourMillis ? 10 : 1)) return undefined
   return overdue(`job ${JSON.stringify(id)} was put off ${some(postponements, "time")} in ${minutes(millis)}`, {
@@ -181,25 +181,25 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
 
 const runOf = ({ sample }: JobFacts, schedule: string) =>
   sample.active.find(
-    ({ id, record }) => record.scheduled !== undefined && id.slice(0, id.lastIndexOf("@")) === schedule
+    ({ id, metadata }) => metadata.scheduled !== undefined && id.slice(0, id.lastIndexOf("@")) === schedule
   )
 
 /** A schedule is overdue if no worker adds its job, or if it skips times for longer than its jobs usually take. */
-const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, record }: InspectJobs.Job) {
+const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata }: InspectJobs.Job) {
   const { nowMillis, past, queue } = facts
-  const { last = record.added, skipped = 0 } = record.schedule ?? {}
+  const { last = metadata.added, skipped = 0 } = metadata.schedule ?? {}
   const waitMillis = usualWaitIn(facts, queue.name)
   if (isStopped(queue)) return undefined
-  if (isLate(nowMillis - record.ready, waitMillis))
-    return overdue(`was due ${minutes(nowMillis - record.ready)} ago`, {
+  if (isLate(nowMillis - metadata.ready, waitMillis))
+    return overdue(`was due ${minutes(nowMillis - metadata.ready)} ago`, {
       level: "error",
       detail: "Check that a worker runs"
     })
-  const runMillis = usualRun(past.of("queue", queue.name, record.name)) ?? 0
+  const runMillis = usualRun(past.of("queue", queue.name, metadata.name)) ?? 0
   if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
   const job = runOf(facts, id)
   const detail = job
-    ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.record.started!)} in ${yield* processOf(facts, job)}. If it hangs, cancel it, and give the schedule a timeout`
+    ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it hangs, cancel it, and give the schedule a timeout`
     : "Its last job was not done, or no worker ran within `startWithin`"
   return overdue(`has skipped ${some(skipped, "time")}`, {
     level: job ? "error" : "warning",
@@ -237,7 +237,7 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const explainsSilence = problems.length > 0
   problems.push(...about({ subject: "job", collection }, ofOutbox(facts)))
   const names = new Set([
-    ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ record }) => record.name),
+    ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
     ...past.parts("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {

@@ -24,14 +24,14 @@ const signals = { least: 5, firstMillis: 3 * dayMillis }
 const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
   const track = past.of("signal", queue.name)
   const usual = (track?.total.calls ?? 0) < signals.least ? undefined : usualRun(track)
-  const endless = sample.delayed.filter(({ record }) => record.ready > Number.MAX_SAFE_INTEGER)
-  const [job] = endless.toSorted((a, b) => a.record.added - b.record.added)
-  if (job === undefined || !isLong(nowMillis - job.record.added, usual, signals.firstMillis)) return undefined
+  const endless = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
+  const [job] = endless.toSorted((a, b) => a.metadata.added - b.metadata.added)
+  if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signals.firstMillis)) return undefined
   // A child may sleep for a month. If it is stuck, its own workflow says so.
   const waits = (yield* Workflows.waitsFor(found, job.id)).filter(({ kind }) => kind !== "child")
   if (waits.length === 0) return undefined
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
-  return overdue(`an execution has waited ${minutes(nowMillis - job.record.added)} for ${what}`, {
+  return overdue(`an execution has waited ${minutes(nowMillis - job.metadata.added)} for ${what}`, {
     list: "suspended",
     detail: `Execution ${job.id}. ${usual === undefined ? "It has no time limit" : usually(usual)}`
   })

@@ -52,7 +52,7 @@ interface Known {
  * The relays of the inbox in one engine, which are numbered as they begin. Relays that run side by side would only
  * conflict. So one runs at a time, and callers that wait together share the next one.
  */
-interface Rounds {
+interface Relays {
   readonly mutex: Semaphore.Semaphore
   begun: number
   /** The number of the last relay that has succeeded. */
@@ -63,7 +63,7 @@ export class CatchUp implements CatchesUp {
   readonly inbox: Inbox
   isEnabled = true
   private readonly known = new WeakMap<object, Map<string, Known>>()
-  private readonly rounds = new WeakMap<object, Rounds>()
+  private readonly relays = new WeakMap<object, Relays>()
 
   constructor(inbox: Inbox) {
     this.inbox = inbox
@@ -137,7 +137,7 @@ export class CatchUp implements CatchesUp {
 
   /** Relays the inbox of `queue`, and notes in `known` whether that was possible. */
   private relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
-    const relay = queue === this.inbox.name ? this.round(store) : this.inbox.untyped(queue).catchUp()
+    const relay = queue === this.inbox.name ? this.nextRelay(store) : this.inbox.untyped(queue).catchUp()
     const end = (state: Known["state"]) => Effect.sync(() => void (known.state = state))
     return Effect.matchEffect(relay, {
       onSuccess: () => end("relayed"),
@@ -154,15 +154,15 @@ export class CatchUp implements CatchesUp {
   /**
    * Waits until a relay has succeeded that began after this call. One that is running already may miss the newest rows.
    */
-  private round(engine: object): Effect.Effect<void, StoreError, any> {
-    const rounds = this.rounds.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
-    this.rounds.set(engine, rounds)
-    const needed = rounds.begun + 1
-    return rounds.mutex.withPermit(
+  private nextRelay(engine: object): Effect.Effect<void, StoreError, any> {
+    const relays = this.relays.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
+    this.relays.set(engine, relays)
+    const needed = relays.begun + 1
+    return relays.mutex.withPermit(
       Effect.suspend(() => {
-        if (rounds.succeeded >= needed) return Effect.void
-        const number = ++rounds.begun
-        return Effect.map(this.inbox.catchUp(), () => void (rounds.succeeded = number))
+        if (relays.succeeded >= needed) return Effect.void
+        const number = ++relays.begun
+        return Effect.map(this.inbox.catchUp(), () => void (relays.succeeded = number))
       })
     )
   }

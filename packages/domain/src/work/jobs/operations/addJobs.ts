@@ -50,8 +50,8 @@ const checkIdOptions = (options: NewJobOptions): void => {
 }
 
 /**
- * Returns the metadata of a job that replaces another, or follows `before`, and whether it `moves` to its own time. Only
- * `at` names a new time. A `delay` counts if the job replaces none.
+ * Returns the metadata of a job that replaces another, or follows `before`, and whether it `moves` to its own time.
+ * Only `at` names a new time. A `delay` counts if the job replaces none.
  */
 const replacing = (
   metadata: JobMetadata,

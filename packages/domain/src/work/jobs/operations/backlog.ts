@@ -1,9 +1,8 @@
 /**
  * Measures the backlog of a job queue: how many jobs are in each state, and how long the oldest has waited.
  *
- * Jobs of a *group* are not all in the waiting list. A group has a limited number of permits, and its further jobs wait
- * in a queue of that group until a permit is free. So the oldest job may be in the waiting list, in the delayed list, or
- * in a group.
+ * A job of a group waits in that group's queue until it gets a permit. So the oldest job may be in the waiting list, in
+ * the delayed list, or in a group.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
@@ -28,7 +27,7 @@ export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, nu
  */
 const maxPriorities = 16
 
-/** `oldestAge` reads so many permits at most, and then the wait queues of the groups whose permits have the oldest jobs. */
+/** `oldestAge` reads so many permits at most, and then the wait queues of the groups with the oldest holders. */
 const maxPermits = 2_048
 const maxGroups = 128
 

@@ -167,8 +167,8 @@ class Bulk<A> {
   private hasArrived({ metadata }: StoredJob, since: number, until: number): boolean {
     const isWithin = (millis: number) => millis > since && millis <= until
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = metadata
-    // `isFreed`: the job may have got a permit of its group in this period, and so the right to start. It may be waiting
-    // or active by now, or be *held* by a pause or the rate limit of its group.
+    // `isFreed`: the job may have got a permit of its group in this period, and so the right to start. It may be
+    // waiting or active by now, or be *held* by a pause or the rate limit of its group.
     const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
     const mayBeFromBlocked = (metadata.since ?? metadata.children) !== undefined
     const isNewlyWaiting =
@@ -256,7 +256,8 @@ class Bulk<A> {
       const job = cells.getJob(tx, child.id)
       if (job === undefined || !isRetried(job.metadata.state)) return []
       const key = cells.listKey(job.id, job.metadata)
-      // A job counts as the child only if its own metadata names this parent. Its id may have gone to another job since.
+      // A job counts as the child only if its own metadata names this parent. Its id may have gone to another job
+      // since.
       const isChild = job.metadata.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
       // The child must have ended before this call began. If the caller's own transaction has ended it, its entry has
       // no version yet, so its times decide.

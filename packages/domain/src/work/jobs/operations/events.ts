@@ -67,8 +67,8 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdCh
 const runs = { before: "endsRun", after: "beginsRun" } as const
 
 /**
- * Returns the last event of a job that this commit has deleted. The job's metadata does not show how it ended, so that is
- * deduced from the other changes of the commit. A job that a newer one has replaced has no last event.
+ * Returns the last event of a job that this commit has deleted. The job's metadata does not show how it ended, so that
+ * is deduced from the other changes of the commit. A job that a newer one has replaced has no last event.
  */
 const lastEvent = (
   before: JobMetadata,

@@ -18,8 +18,8 @@ const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   tx.prefetch([groups.lengthKey(group)], [groups.permitRange(group)])
   const counts = { waiting: 0, delayed: 0, blocked: tx.counter(groups.lengthKey(group)), active: 0 }
   const permits = groups.permitsOf(tx, group)
-  // Each job of the group that may start has a permit: a cell that says where the job is. A worker's take does not
-  // update that cell. So if a permit says "waiting", and its job is not in the waiting list, the job is active.
+  // The cell of a permit says where its job is, but a worker's take does not update that cell. So if a permit says
+  // "waiting", and its job is not in the waiting list, the job is active.
   const taken = permits.flatMap(({ id, place }) => (place[0] === "waiting" ? [cells.keyAt(id, place)] : []))
   tx.prefetch(taken, [])
   for (const key of taken) counts[tx.get(key) === undefined ? "active" : "waiting"]++

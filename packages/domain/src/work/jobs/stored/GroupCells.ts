@@ -2,8 +2,8 @@
  * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run at
  * once. Each of these has a permit, and the others are in the group's *wait queue*.
  *
- * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` keeps them in step with the
- * jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
+ * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` keeps them in step with
+ * the jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
  * cell with its pause and its rate limit.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
@@ -18,10 +18,7 @@ import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
 /** The part of a transaction that writes derived cells. */
 export type Writes = Pick<TxView, "set" | "add" | "delete">
 
-/**
- * A permit of a group, and the job that has it. When a group is paused, its permits tell where its jobs are in the waiting
- * list.
- */
+/** A group's permit, and the job that has it. A pause finds the group's waiting jobs by their permits. */
 export interface Permit {
   readonly group: string
   readonly permit: number

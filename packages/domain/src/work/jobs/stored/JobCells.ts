@@ -2,10 +2,9 @@
  * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a
  * transaction. `JobStates.ts` decides what follows from a change.
  *
- * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its metadata: its
- * state, priority, times and so on. So the reply to a worker's take has all that the worker needs. Every change of a
- * job rewrites its entry, so an unchanged version proves that the job still belongs to its run. Two more cells exist
- * only where needed:
+ * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value and metadata. So the
+ * reply to a worker's take has all that the worker needs. Every change of a job rewrites its entry, so an unchanged
+ * version proves that the job still belongs to its run. Two more cells exist only where needed:
  *
  * - A *locator* under the job's id says where the entry is. A generated id ends with the job's priority and time
  *   (`generatedIds.ts`), which give its key in the waiting list. Such a job needs no locator while it waits or runs at
@@ -122,7 +121,7 @@ export interface WorkerName {
 const needsLocator = ({ id, metadata }: StoredJob): boolean =>
   !isTaken(metadata.state) || idWithout(id, metadata) === undefined
 
-/** Whether two records have the same locator, under the same key. */
+/** Whether a job has the same locator before and after a change, under the same key. */
 const isLocatedAlike = (before: JobMetadata, after: JobMetadata): boolean => {
   const place = placeOf(after)
   const isSameKey = (before.follows === undefined) === (after.follows === undefined)
@@ -520,7 +519,7 @@ export class JobCells extends JobKeys {
   }
 }
 
-/** Returns a metadata without the fields that lose their meaning when a run ends. */
+/** Returns a job's metadata without the fields that lose their meaning when a run ends. */
 export const withoutRun = ({
   dueBy: _0,
   progress: _1,

@@ -1,7 +1,7 @@
 /**
- * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and its metadata
- * (state, priority, times and so on), in the list of its state. Beside the states there is the list `used`, for jobs
- * that are gone, but whose id or result is still kept. The key of the entry follows from the metadata.
+ * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and metadata, in the
+ * list of its state. Beside the states there is the list `used`, for jobs that are gone, but whose id or result is
+ * still kept. The key of the entry follows from the metadata.
  *
  * A worker's *take* of waiting jobs must not conflict with other workers. So the store itself moves the entries from
  * the waiting list to the active list. In that step it can change an entry's key, but not its content. Therefore in

@@ -1,7 +1,7 @@
 /**
  * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. That value has the job's metadata as
- * JSON, with its state, priority and so on, and then the value that its handler gets. A value that this process has
- * made keeps both as objects. So this process never has to decode it, and encodes it only when a store needs bytes.
+ * JSON, and then the value that its handler gets. A value that this process has made keeps both as objects. So this
+ * process never has to decode it, and encodes it only when a store needs bytes.
  *
  * | bytes | content |
  * |---|---|
@@ -22,7 +22,7 @@ import type { StoredSchedule } from "./times/StoredSchedule.ts"
 export interface JobMetadata {
   /**
    * `used` is no state of a job, but what is left of a job that is gone: its id is still taken, or its result is still
-   * kept. `ended` says how that job has ended. Only a metadata that keeps a result has `finished`.
+   * kept. `ended` says how that job has ended. Only an entry that keeps a result has `finished`.
    */
   readonly state: State | "used"
   readonly ended?: FinishedState | undefined
@@ -107,8 +107,8 @@ export interface JobMetadata {
   readonly follows?: Follows | undefined
   readonly group?: Group | undefined
   /**
-   * A group has one numbered permit for each of its jobs that may run at once. A job without a permit has a `position` in
-   * the group's wait queue instead. A job that is still delayed or waits for children has neither (`groups.ts`).
+   * The number of the job's permit in its group. A job without a permit has a `position` in the group's wait queue
+   * instead. A job that is still delayed or waits for children has neither (`groups.ts`).
    */
   readonly permit?: number | undefined
   readonly position?: number | undefined

@@ -58,12 +58,12 @@ const maxJobNameCharacters = 100
 const maxGroupCharacters = 200
 
 /**
- * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the permit of each of these
- * jobs.
+ * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the permit of each of
+ * these jobs.
  */
 const maxGroupConcurrency = 1_000
 
-/** Turns an infinite time into the largest number, because records are JSON, which has no infinity. */
+/** Turns an infinite time into the largest number, because metadata is JSON, which has no infinity. */
 export const finiteMillis = (millis: number): number => Math.min(millis, Number.MAX_VALUE)
 
 /** An error for input that makes no sense. */
@@ -168,8 +168,8 @@ export interface NewJobOptions extends AddOptions {
 }
 
 /**
- * Makes the id and the metadata of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
- * characters of the id are checked later, when the id is encoded. `tag` is the default of the name.
+ * Makes the id and the metadata of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option.
+ * The characters of the id are checked later, when the id is encoded. `tag` is the default of the name.
  */
 export const newJob = (
   tx: TxView,

@@ -77,7 +77,7 @@ export interface QueueControls<out R> {
  * The controls and the counts of one group. They work like the controls of the queue, in all processes, but affect only
  * this group. The controls of the queue apply in addition. You can pause a group that has no jobs yet.
  *
- * A group has `concurrency` permits. A job has one from when it is its turn until it is done.
+ * A group has `concurrency` permits. A job holds one from its turn until it is done.
  *
  * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and
  * `delayed` during a hold or at the rate limit.

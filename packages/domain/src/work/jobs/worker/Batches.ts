@@ -88,7 +88,7 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
 
 export class Batches<A, B, Run extends { readonly id: string }> {
   /**
-   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, occupies one permit. A call occupies
+   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, holds one permit. A call holds
    * `size` permits, even if it is not full.
    */
   readonly permits: SharedPermits

@@ -4,8 +4,7 @@
  * clock was ahead: hours, or years.
  *
  * The *scheduler* makes these repairs: the one worker that does the queue's timed work (`Maintenance.ts`). It reads the
- * first delayed job and the queue's controls in each of its periodic checks anyway. (Such a check is called a tick
- * here.) So a queue whose clocks are right pays nothing.
+ * first delayed job and the queue's controls in each tick anyway. So a queue whose clocks are right pays nothing.
  *
  * If that first job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong
  * time. If the scheduler has seen the time go back, it goes through the whole list.

@@ -1,11 +1,11 @@
 /**
- * Takes jobs for one worker, and starts their handlers. It works in dispatches. Each dispatch is one commit, which completes
- * the jobs whose handlers have succeeded, and takes the next jobs.
+ * Takes jobs for one worker, and starts their handlers. Each dispatch completes the jobs whose handlers have succeeded,
+ * and takes the next jobs, in one commit.
  *
- * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a dispatch reads nothing that
- * other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply which
- * jobs it has got. If the dispatch fails, the worker must look for these jobs and requeue them. It also has only one dispatch
- * in flight at a time, so a completion may wait for the dispatch before it.
+ * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a dispatch reads nothing
+ * that other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply
+ * which jobs it has got. If the dispatch fails, the worker must look for these jobs and requeue them. It also has only
+ * one dispatch in flight at a time, so a completion may wait for the dispatch before it.
  *
  * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
  * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
@@ -19,14 +19,14 @@
  * | `woken` | That wait has ended. | takes, and joins if it asks for several jobs |
  *
  * A take that gets all its jobs leads to `busy`. A take that gets fewer leads to `idle` if it has joined, and else to
- * `unknown`. If the queue's limits allow no job, the dispatch leads to `idle`. A failed take or an ended session leads to
- * `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next dispatch.
- * It wakes another worker, because it may have received a wake-up that it can't act on.
+ * `unknown`. If the queue's limits allow no job, the dispatch leads to `idle`. A failed take or an ended session leads
+ * to `unknown`. A worker that has joined the idle workers and then turns out to be `busy` leaves them in its next
+ * dispatch. It wakes another worker, because it may have received a wake-up that it can't act on.
  *
  * Every dispatch that takes jobs has the cell with the queue's pause and limits (its *controls*) in its read set. So no
- * job starts once a pause is committed. The dispatch does not fetch that cell. It *assumes* the cell that it saw last, and
- * the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the dispatches of
- * different workers can conflict.
+ * job starts once a pause is committed. The dispatch does not fetch that cell. It *assumes* the cell that it saw last,
+ * and the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the
+ * dispatches of different workers can conflict.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -101,8 +101,8 @@ interface Dispatch<A, B> {
   /** The worker's old cell among the idle workers, if this dispatch removes it. */
   readonly leaves: Key | undefined
   /**
-   * The start time of the jobs that this dispatch takes. It is in the keys of their entries. The dispatch's first attempt
-   * sets it, and later attempts keep it. So the jobs can be found even if the commit's reply is lost.
+   * The start time of the jobs that this dispatch takes. It is in the keys of their entries. The dispatch's first
+   * attempt sets it, and later attempts keep it. So the jobs can be found even if the commit's reply is lost.
    */
   started: number | undefined
   /**
@@ -151,11 +151,13 @@ export class Dispatcher<A, B> {
   private state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   private idleKey: Key | undefined
-  /** The session of the last take, and that session's cell. The next dispatch assumes this cell instead of reading it. */
+  /**
+   * The session of the last take, and that session's cell. The next dispatch assumes this cell instead of reading it.
+   */
   private known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
   /**
-   * The cell of the queue's controls as the last dispatch saw it, which the next dispatch assumes. `undefined` if there was
-   * no such cell, and `"limited"` if the queue was paused or had a limit.
+   * The cell of the queue's controls as the last dispatch saw it, which the next dispatch assumes. `undefined` if there
+   * was no such cell, and `"limited"` if the queue was paused or had a limit.
    */
   private controls: Cell | undefined | "limited"
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
@@ -165,8 +167,8 @@ export class Dispatcher<A, B> {
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
   /**
-   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler goes on during the grace,
-   * after the dispatches have been interrupted.
+   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler goes on during the
+   * grace, after the dispatches have been interrupted.
    */
   private readonly fork: Fork
   /**
@@ -299,8 +301,8 @@ export class Dispatcher<A, B> {
       return count
     }
     this.controls = "limited"
-    // A dispatch that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
-    // same commit. The store would take these, too, and their starts would not be recorded.
+    // A dispatch that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in
+    // the same commit. The store would take these, too, and their starts would not be recorded.
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
   }
 
@@ -372,8 +374,8 @@ export class Dispatcher<A, B> {
     fiber.addObserver((exit) => {
       unsubscribe()
       this.running.delete(fiber)
-      // A success is normally completed by the next dispatch. But while the queue has a limit, dispatches can conflict, and
-      // would delay the completion. So it gets its own transaction then, as does every failure.
+      // A success is normally completed by the next dispatch. But while the queue has a limit, dispatches can conflict,
+      // and would delay the completion. So it gets its own transaction then, as does every failure.
       if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
         this.succeeded.push({ job, result: exit.value })
       else {
@@ -418,9 +420,9 @@ export class Dispatcher<A, B> {
   }
 
   /**
-   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next dispatch is then sent in
-   * the same batch as that commit, which saves two round trips. If the dispatch comes too early, it finds nothing, and the
-   * worker is idle again.
+   * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next dispatch is then sent
+   * in the same batch as that commit, which saves two round trips. If the dispatch comes too early, it finds nothing,
+   * and the worker is idle again.
    */
   readonly expectJobs = (): void => {
     if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
@@ -466,13 +468,13 @@ export class Dispatcher<A, B> {
     const { base, cells } = this.queue
     const { count, isHandedOver, session, started } = dispatch
     for (const { job, result } of open) {
-      // The dispatch may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
+      // The dispatch may have completed this job after all. If the job is gone, that must not be reported as a lost
+      // lease.
       job.isCompleted = true
       this.endAlone(job, Exit.succeed(result))
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
-    // The worker may have a cell among the idle workers from this dispatch or from an earlier dispatch. Both are removed
-    // below.
+    // The worker may have a cell among the idle workers from this dispatch or an earlier one. Both are removed below.
     const keys = [this.idleKeyOf(dispatch), this.idleKey ?? []].flat()
     this.idleKey = undefined
     this.state = "unknown"

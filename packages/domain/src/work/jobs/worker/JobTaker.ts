@@ -93,9 +93,9 @@ export class JobTaker<A> {
   }
 
   /**
-   * Decodes the jobs that a worker's dispatch has taken, from their entries in the active list. Leaves out the jobs that
-   * were removed since, or have missed their deadline. A job that this process can't decode is set aside for another
-   * process.
+   * Decodes the jobs that a worker's dispatch has taken, from their entries in the active list. Leaves out the jobs
+   * that were removed since, or have missed their deadline. A job that this process can't decode is set aside for
+   * another process.
    */
   open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const { cells } = this.queue

@@ -6,9 +6,8 @@
  * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
  * stops, dies, or is late.
  *
- * Every worker checks the queue from time to time, to see whether it must take over or has work as the scheduler. In
- * this file a tick is such a check, and not the commit in which a worker takes jobs. In a tick, a worker also looks
- * for jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
+ * On each tick of its timer, a worker checks whether it must take over or has work as the scheduler. It also looks for
+ * jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -38,7 +37,7 @@ import { addCleanup } from "./addCleanup.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { type OnDead, removeUnwanted } from "./OnDead.ts"
-import type { Taker, WorkerPart } from "./runWorker.ts"
+import type { Taker, WorkerLoops } from "./runWorker.ts"
 import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
 
 /**
@@ -351,8 +350,8 @@ export class Maintenance {
     return Effect.raceFirst(changed, sleep)
   }
 
-  /** Makes the part of a worker that runs these ticks, as the scheduler or standing by. */
-  scheduler(taker?: Taker): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+  /** Makes the loops that run these ticks, as the scheduler or standing by. */
+  scheduler(taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.base
     let name: WorkerName | undefined
     let next: NextTick | undefined
@@ -368,7 +367,7 @@ export class Maintenance {
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, id: session.nextSlot() }
-        return Effect.map(this.round(session, name!, isNew, last, { repair, taker }), note)
+        return Effect.map(this.tick(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next

@@ -1,14 +1,14 @@
 /**
- * One limit of concurrency for the workers of several stores, or for the calls of `Batches`. A worker must not take jobs that this process can't
- * start, because other processes could run them. So a worker reserves permits before it takes jobs. Workers that wait
- * for permits get them in order.
+ * One limit of concurrency for the workers of several stores, or for the calls of `Batches`. A worker must not take
+ * jobs that this process can't start, because other processes could run them. So a worker reserves permits before it
+ * takes jobs. Workers that wait for permits get them in order.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 
 /**
- * A take keeps its reserved permits for at most this long, in milliseconds. Otherwise a store that does not answer would
- * stop the workers of all other stores.
+ * A take keeps its reserved permits for at most this long, in milliseconds. Otherwise a store that does not answer
+ * would stop the workers of all other stores.
  */
 const maxReservedMillis = 250
 
@@ -31,8 +31,8 @@ export class SharedPermits {
   }
 
   /**
-   * Reserves up to `wanted` permits, and returns how many. Returns 0 if another worker has waited longer. The caller then
-   * runs its take in `during`, or calls `wait` if it got no permit.
+   * Reserves up to `wanted` permits, and returns how many. Returns 0 if another worker has waited longer. The caller
+   * then runs its take in `during`, or calls `wait` if it got no permit.
    */
   reserve(worker: Notify, wanted: number): number {
     const [first = worker] = this.waiting
@@ -68,7 +68,7 @@ export class SharedPermits {
     this.free -= count
   }
 
-  /** Runs a handler in a permit. */
+  /** Runs a handler with a permit. */
   run<A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.acquireUseRelease(
       Effect.sync(() => this.free--),

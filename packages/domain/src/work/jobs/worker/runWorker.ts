@@ -2,9 +2,9 @@
  * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
  * does not answer, the worker waits and tries again.
  *
- * This file has the life of a worker, for `JobsImpl.ts` and for the clients of a server. The caller gives it two parts:
- * one that takes and runs jobs, and the *scheduler's* part, which does the queue's timed work. After an interruption,
- * running handlers may go on for a time, the *grace*.
+ * This file has the life of a worker, for `JobsImpl.ts` and for the clients of a server. The caller gives it the loops
+ * that take and run jobs, and the scheduler's loops, which do the queue's timed work. After an interruption, running
+ * handlers may go on for a time, the *grace*.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -41,15 +41,15 @@ export interface SharingOptions extends WorkerOptions {
   readonly permits?: SharedPermits | undefined
 }
 
-/** One of the two parts of a worker: the part that runs jobs, or the scheduler's part. */
-export interface WorkerPart {
+/** The loops of a worker that run jobs, or those of its scheduler. */
+export interface WorkerLoops {
   /** The worker repeats each of these in a fiber of its own. */
   readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>
   /** Runs once, after the loops have ended. */
   readonly stop: Effect.Effect<void, never, any>
 }
 
-/** What the scheduler's part tells the part that takes jobs. */
+/** What the scheduler tells the loop that takes jobs. */
 export interface Taker {
   /** Called before the jobs of the inbox are committed. */
   readonly expectJobs: () => void
@@ -68,17 +68,17 @@ interface WorkerSteps {
    */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
-  /** Makes the part that runs jobs. */
+  /** Makes the loops that run jobs. */
   readonly start: (
     concurrency: number,
     running: Running,
     context: Context.Context<any>
-  ) => WorkerPart & { readonly taker?: Taker }
+  ) => WorkerLoops & { readonly taker?: Taker }
   /**
-   * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
-   * job is taken.
+   * Makes the loops that make due jobs ready and remove old jobs (`Maintenance.ts`). `begin` runs before the first job
+   * is taken.
    */
-  readonly scheduler: (taker?: Taker) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (taker?: Taker) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -125,10 +125,10 @@ export const runWorker = ({
     const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
     const { taker, ...runner } = start(concurrency, running, context)
     const { begin, ...timers } = scheduler(taker)
-    const parts = [timers, runner]
+    const both = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
     const loops = Effect.forEach(
-      parts.flatMap(({ loops }) => loops),
+      both.flatMap(({ loops }) => loops),
       repeatDespiteOutages,
       unbounded
     )
@@ -136,7 +136,7 @@ export const runWorker = ({
     // An error of `begin` is ignored. If its cause lasts, the loops get the same error, and retry or fail.
     const work = Effect.ensuring(
       Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
-      Effect.forEach(parts, ({ stop }) => stop, unbounded)
+      Effect.forEach(both, ({ stop }) => stop, unbounded)
     )
     return yield* Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {

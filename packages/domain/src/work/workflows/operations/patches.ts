@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../../../backend/copies.ts"
 import type { WorkflowRun } from "../run/WorkflowRun.ts"
-import { choiceOf, labelIn, labelOf, partsOf, prefixes, type Stored, type Values } from "../stored/entries.ts"
+import { choiceOf, labelIn, labelOf, splitLabel, prefixes, type Stored, type Values } from "../stored/entries.ts"
 
 /** What follows a new step. A `race` is a `DurableDeferred.raceAll`, and a `child` is named by its execution's id. */
 export interface Next {
@@ -20,8 +20,8 @@ const kinds = ["step", "sleep", "signal", "race", "child"] as const
 
 /** Returns the kind and the name by which `Next` names the wait with this label, such as `sleep month 3`. */
 const nameOf = (label: string): string => {
-  const [kind] = partsOf(label)
-  const name = kind === "step" ? choiceOf(label) : partsOf(label)[1]
+  const [kind] = splitLabel(label)
+  const name = kind === "step" ? choiceOf(label) : splitLabel(label)[1]
   if (name.startsWith(prefixes.clock)) return `sleep ${name.slice(prefixes.clock.length)}`
   if (name.startsWith(prefixes.race)) return `race ${name.slice(prefixes.race.length)}`
   if (name.startsWith(prefixes.child)) return `child ${name.slice(name.lastIndexOf("/") + 1)}`

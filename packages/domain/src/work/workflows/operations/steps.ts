@@ -74,7 +74,7 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   if ((Context.getOrUndefined(context, Store) ?? shared.store).engine !== shared.store.engine)
     return yield* Effect.die(new Error(`The step "${activity.name}" is a transaction, but not of the workflows' store`))
   // Effect repeats an interrupted activity by itself, unless the workflow instance is marked as suspended. Inside one
-  // transaction, the writes of both runs would be committed. So the activity gets an instance with that mark.
+  // transaction, the writes of both runs would be committed. So the activity gets an instance with that flag.
   const inside = context.pipe(
     Context.add(Store, shared.store),
     Context.add(WorkflowInstance, { ...Context.get(context, WorkflowInstance), suspended: true })

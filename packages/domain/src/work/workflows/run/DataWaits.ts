@@ -143,16 +143,16 @@ export class DataWaits {
   readonly watcher = Effect.fnUntraced({ self: this }, function* (concurrency: number) {
     const scope: Scope.Scope = yield* Effect.scope
     const { engine } = yield* Store
-    const [slot, permits] = [engine.uniqueNumber(), Semaphore.makeUnsafe(concurrency)]
+    const [watcherId, permits] = [engine.uniqueNumber(), Semaphore.makeUnsafe(concurrency)]
     let last: string | undefined
     const stop = (watcher: string) => this.watchers.modify(watcher, () => null)
     yield* Effect.addFinalizer(() => (last === undefined ? Effect.void : releaseInBackground(Store, stop(last))))
-    /** Commits `suspend`, which suspends an execution, together with the record of its wait. Then starts its probes. */
+    /** Commits `suspend`, which suspends an execution, together with the cell of its wait. Then starts its probes. */
     return Effect.fnUntraced({ self: this }, function* <
       E
     >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
       const session = (yield* Sessions.current(Store)).id
-      const wait: DataWait = [(last = `${session}/${slot}`), engine.uniqueNumber()]
+      const wait: DataWait = [(last = `${session}/${watcherId}`), engine.uniqueNumber()]
       const all = probes.map((probe) => this.probe(wait, ref, probe, permits))
       const wake = this.wake(wait)
       const watch = Effect.flatMap(all.length === 1 ? all[0]! : Effect.raceAllFirst(all), (mustWake) =>

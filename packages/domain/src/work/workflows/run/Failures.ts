@@ -10,7 +10,7 @@
  */
 import type * as Cause from "effect/Cause"
 import * as Predicate from "effect/Predicate"
-import { choiceOf, isTimer, isWork, partsOf, type Path, prefixes, type Repair } from "../stored/entries.ts"
+import { choiceOf, isTimer, isWork, splitLabel, type Path, prefixes, type Repair } from "../stored/entries.ts"
 import type { Coroutine, OuterStep } from "./Coroutine.ts"
 
 export interface Failed {
@@ -82,7 +82,7 @@ export class Failures {
    * which is the function or one step, as followed by something else.
    */
   asked(label: string, { step }: Coroutine, hasCompensation: boolean): void {
-    const [, name] = partsOf(label)
+    const [, name] = splitLabel(label)
     // The backoff of `Activity.retry` and a further attempt of the same step are no reaction to the failure.
     if (name.includes(prefixes.retry)) return
     for (const [choice, failed] of this.all) {
@@ -108,7 +108,7 @@ export class Failures {
    * clearly led to `cause`, and offers all removed ones as choices for an operator.
    */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
-    const inside = [...this.all].filter(([, { coroutine }]) => outer.every((part, i) => coroutine.path[i] === part))
+    const inside = [...this.all].filter(([, { coroutine }]) => outer.every((segment, i) => coroutine.path[i] === segment))
     for (const [name] of inside) this.all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
     // An error identifies a failure only if no other step has failed with the same value, such as an equal string.

@@ -1,8 +1,8 @@
 /**
  * Remembers the signals that a coroutine has received, so that `WorkflowRun.ts` can refuse a second wait for one. Pure.
  *
- * A signal has one value. A loop that waits for it in each iteration would book one payment again and again, so the run refuses
- * the second wait. Parallel coroutines may each receive a signal once, and so may each attempt of a retry.
+ * A signal has one value. A loop that waits for it in each iteration would book one payment again and again, so the run
+ * refuses the second wait. Parallel coroutines may each receive a signal once, and so may each attempt of a retry.
  */
 export class ReceivedSignals {
   private readonly outer: ReceivedSignals | undefined

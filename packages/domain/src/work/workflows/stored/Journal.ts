@@ -4,7 +4,7 @@
  * *label*. The *inbox* of an execution has the signals and interrupts that are not in the journal yet. Pure.
  */
 import { isAscii } from "../../../core/values/ValueCodec.ts"
-import { type Entry, type Kind, labelIn, labelOf, partsOf, type Stored, type HistoryEvent } from "./entries.ts"
+import { type Entry, type Kind, labelIn, labelOf, splitLabel, type Stored, type HistoryEvent } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
 export type Urgency = "now" | "beforeWork" | "later"
@@ -73,8 +73,8 @@ export class Journal {
   }
 
   get events(): ReadonlyArray<HistoryEvent> {
-    const parts = this.all("events")
-    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.newEvents]
+    const chunks = this.all("events")
+    return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!.value).flat(), ...this.newEvents]
   }
 
   /** For each event, the labels of its wait and of the races and steps around that. */
@@ -131,7 +131,7 @@ export class Journal {
    * with the state `stopped`.
    */
   forget(labels: ReadonlyArray<string>): void {
-    for (const [kind, name] of labels.map(partsOf)) {
+    for (const [kind, name] of labels.map(splitLabel)) {
       if (kind !== "owned") this.remove(kind, name, "now")
       this.remove(kind === "step" ? "begun" : "clock", name, "now")
       const owned = kind === "signal" ? this.get("owned", name) : undefined

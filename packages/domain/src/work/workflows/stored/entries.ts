@@ -58,7 +58,7 @@ export type Owned = { readonly state: "running" | "released" | "stopping" | "sto
 /** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
 export type CompensationState = "open" | "owed" | "done"
 
-/** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
+/** Names one wait within a run: the races and steps around it, and then itself. Each segment is `LABEL#NUMBER`. */
 export type Path = ReadonlyArray<string>
 
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
@@ -75,9 +75,9 @@ export interface Values {
    */
   readonly reopened: { readonly isUndone: boolean; readonly generation: number }
   /**
-   * The generation of a child's idempotency keys: a number in these keys that grows when its parent starts it again. The
-   * entry with the name "" has the current generation. A step that stays in an older generation has an entry of its own, whose
-   * name is the step's label without the attempt number.
+   * The generation of a child's idempotency keys (`reopen.ts`). The entry with the name "" has the current one. A step
+   * that stays in an older generation has an entry of its own, whose name is the step's label without the attempt
+   * number.
    */
   readonly generation: number
   /** The `Repair` of the function's last failure, if the execution may go on after it. */
@@ -111,7 +111,7 @@ export interface Values {
   readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
   readonly finalizers: number
-  /** A part of the history. Its name is its number. */
+  /** A chunk of the history. Its name is its number. */
   readonly events: ReadonlyArray<HistoryEvent>
   /** An unsafe interrupt has a second entry, with the name "unsafe". */
   readonly interrupt: null
@@ -178,14 +178,14 @@ export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 /** Stands for the finalizers that belong to no step, in a list of work to undo. */
 export const unnamedFinalizers: string = labelOf("finalizers", "")
 
-export const partsOf = (label: string): readonly [Kind, name: string] => {
+export const splitLabel = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")
   // The cast is right, because only `labelOf` makes labels.
   return [label.slice(0, space) as Kind, label.slice(space + 1)]
 }
 
-/** Returns the label in a part of a path. */
-export const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
+/** Returns the label in a segment of a path. */
+export const labelIn = (segment: string): string => segment.slice(0, segment.lastIndexOf("#"))
 
 /** The prefixes of the names that no user has chosen. */
 export const prefixes = {
@@ -195,13 +195,13 @@ export const prefixes = {
 
 /** Whether a label is of something that the execution does itself. A signal from outside is not. */
 export const isWork = (label: string): boolean => {
-  const [kind, name] = partsOf(label)
+  const [kind, name] = splitLabel(label)
   return kind !== "signal" || Object.values(prefixes).some((prefix) => name.startsWith(prefix))
 }
 
 /** The name by which an operator chooses a step, a child or an item, with all its attempts. */
 export const choiceOf = (label: string): string => {
-  const [kind, name] = partsOf(label)
+  const [kind, name] = splitLabel(label)
   return kind === "step"
     ? name.replace(/\/\d+$/, "")
     : name.startsWith(prefixes.item)

@@ -6,7 +6,7 @@
  * deleted, so they can run again. It keeps its signals and all other steps. These changes may take several commits,
  * with a crash in between. So they are made in an order that lets the next run call `reopen` again and do the rest.
  */
-import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, partsOf, prefixes, type Repair } from "./entries.ts"
+import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
 import { listOf, notUndone } from "./timeline.ts"
 
@@ -27,14 +27,14 @@ const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "
 const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
   const given = new Set(labels)
   const related = journal.paths.filter((path) => path.some((label) => given.has(label)))
-  const ofChildren = labels.flatMap((label) => (label.startsWith("owned ") ? labelOf("signal", partsOf(label)[1]) : []))
+  const ofChildren = labels.flatMap((label) => (label.startsWith("owned ") ? labelOf("signal", splitLabel(label)[1]) : []))
   return new Set([...labels, ...ofChildren, ...related.flat()])
 }
 
 /**
  * Gives the undone steps new idempotency keys. If a step has booked something and was undone, the outside service would
- * answer its old key with the cancelled booking. So the child begins a new generation, a number that goes into the keys.
- * Each other step that has begun stays in its generation, because it may have taken effect.
+ * answer its old key with the cancelled booking. So the child begins a new generation of keys. Each other step that has
+ * begun stays in its generation, because it may have taken effect.
  */
 const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void => {
   const { at, value } = journal.get("reopened")!
@@ -77,8 +77,8 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
     isUndone || value === "done" ? label : []
   )
   const gone = withRelatives(journal, isUndone ? all : compensated)
-  const entryOf = (label: string) => journal.get(...partsOf(label))
-  const hasEffect = (label: string) => isWork(label) && !isTimer(partsOf(label)[1]) && !label.includes(prefixes.race)
+  const entryOf = (label: string) => journal.get(...splitLabel(label))
+  const hasEffect = (label: string) => isWork(label) && !isTimer(splitLabel(label)[1]) && !label.includes(prefixes.race)
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
   const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs

@@ -28,7 +28,7 @@ import {
   labelOf,
   type Outcome,
   type Owned,
-  partsOf,
+  splitLabel,
   prefixes,
   type Ref,
   type Stored
@@ -90,7 +90,7 @@ export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
 
 /** Names an entry in a message. */
 export const describe = (label: string): string => {
-  const [kind, name] = partsOf(label)
+  const [kind, name] = splitLabel(label)
   const named = (what: string, text: string) => `${what} ${JSON.stringify(text)}`
   // Messages list the work that must still be undone. A compensation is listed by the step that it undoes. A workflow
   // can also add finalizers that belong to no step. They have no names, so one phrase stands for all of them.
@@ -120,7 +120,7 @@ export const listOf = (labels: ReadonlyArray<string>): string => {
 export const notUndone = (journal: Journal): Array<string> =>
   [...journal.all("compensation")].flatMap(([label, { value }]) => {
     if (value !== "open") return value === "owed" ? label : []
-    const [kind, name] = partsOf(label)
+    const [kind, name] = splitLabel(label)
     // The entry is `open`, so it depends on the work whether there is something to undo. Work with an outcome counts
     // unless it has failed. Work without one counts if it has begun, except for a child or an item that was stopped.
     const outcome = journal.get(kind, name)

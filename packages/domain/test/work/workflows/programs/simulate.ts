@@ -98,20 +98,20 @@ class World {
   }
 
   play() {
-    const rounds = Effect.gen({ self: this }, function* () {
+    const lives = Effect.gen({ self: this }, function* () {
       yield* this.startWorkers()
       const first = new Operator(this.ledger, this.scenario, "first")
       for (const incident of this.scenario.incidents) yield* Effect.forkScoped(this.cause(incident, first))
-      if ((yield* this.round(first)) && this.scenario.expires) {
+      if ((yield* this.playLife(first)) && this.scenario.expires) {
         const haveExpired = Effect.map(first.executions(), (left) => left.length === 0)
         yield* Effect.sleep(keepMillis - afterMillis)
-        if (yield* this.until(haveExpired)) yield* this.round(new Operator(this.ledger, this.scenario, "second"))
+        if (yield* this.until(haveExpired)) yield* this.playLife(new Operator(this.ledger, this.scenario, "second"))
         else this.ledger.note({ what: "hangs", life: "first", value: "never expires" })
       }
       return merge(this.events, yield* committed.values())
     })
     return Effect.flatMap(openProcess(this.server), ({ run }) =>
-      run(Effect.provide(Effect.scoped(rounds), this.engine()))
+      run(Effect.provide(Effect.scoped(lives), this.engine()))
     ).pipe(Effect.ensuring(Effect.sync(() => (this.isOver = true))), Effect.scoped)
   }
 
@@ -131,7 +131,7 @@ class World {
     })
   }
 
-  private round(operator: Operator) {
+  private playLife(operator: Operator) {
     return Effect.gen({ self: this }, function* () {
       yield* operator.start()
       const hasEnded = yield* this.until(operator.tend())

@@ -1,9 +1,8 @@
 /**
  * Enforces the pause, the *hold* (a pause until a time) and the rate limit of one group of jobs. Workers take jobs
  * without knowing of groups, so these controls act earlier: a job of a group enters the waiting list only through the
- * group's *gate*. A job comes to the gate when it has a permit: one of the group's `concurrency` rights to run
- * (`groups.ts`). If it may not start, it keeps its permit and is *held*. It is blocked during a pause, and else delayed
- * until the gate may open. Then it tries the gate again.
+ * group's *gate*. A job comes to the gate when it has a permit (`groups.ts`). If it may not start, it keeps its permit
+ * and is *held*. It is blocked during a pause, and else delayed until the gate may open. Then it tries the gate again.
  *
  * A gate is one cell, which most groups don't have. Each transaction that lets a job through reads that cell. And a
  * change of the controls takes the group's jobs back out of the waiting list (`JobStates.applyGate`). So no job of the
@@ -152,7 +151,7 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, permit }
   const others = cells.groups
     .permitsOf(tx, group!.key)
     .filter((each) => each.permit !== permit && each.place[0] === "waiting")
-  // Returns until when the limit is reached, if the jobs in the other permits start at the times `unrecorded`.
+  // Returns until when the limit is reached, if the jobs with the other permits start at the times `unrecorded`.
   const untilWith = (unrecorded: ReadonlyArray<number>): number | undefined => {
     const all: Starts = [...recorded, ...unrecorded.map((time) => [time, 1] as const)]
     let count = 0
@@ -186,11 +185,12 @@ export const endOfHold = (tx: TxView, cells: JobCells, group: string, gate: Gate
   gate.heldUntil === undefined ? undefined : gate.heldUntil - (nowOf(tx, cells, group, gate) - tx.nowMillis())
 
 /**
- * Lets a job that has a permit try the gate. Returns its metadata as waiting if the gate is open, and as held otherwise.
+ * Lets a job that has a permit try the gate. Returns its metadata as waiting if the gate is open, and as held
+ * otherwise.
  */
 export const pass = (tx: TxView, cells: JobCells, given: JobMetadata): JobMetadata => {
-  // A job that was held gets a new `ready` from `startMillis`, as do the jobs that get a permit after it. So these can't
-  // sort before it in the waiting list.
+  // A job that was held gets a new `ready` from `startMillis`, as do the jobs that get a permit after it. So these
+  // can't sort before it in the waiting list.
   const metadata = given.isHeld === undefined ? given : { ...given, isHeld: undefined, ready: startMillis(tx) }
   const { key } = metadata.group!
   const gate = read(tx, cells, key)

@@ -3,8 +3,8 @@
  * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
  * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
- * A job keeps its permit until it is done, also between its attempts. Then it hands the permit to the first blocked job,
- * which goes to the end of the waiting list. So groups are served round-robin.
+ * A job keeps its permit until it is done, also between its attempts. Then it hands the permit to the first blocked
+ * job, which goes to the end of the waiting list. So groups are served round-robin.
  *
  * A *next* job is one that was added while a job with the same id ran. It joins its group when it is added. If it gets
  * a permit before that earlier job is done, it keeps the permit and stays blocked.
@@ -51,8 +51,8 @@ export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
 }
 
 /** Returns what these jobs read of their groups when they should wait again, for a prefetch. */
-export const readsOfStarts = (cells: JobCells, records: ReadonlyArray<JobMetadata>) => {
-  const grouped = records.filter(({ group }) => group !== undefined)
+export const readsOfStarts = (cells: JobCells, jobs: ReadonlyArray<JobMetadata>) => {
+  const grouped = jobs.filter(({ group }) => group !== undefined)
   const joins = readsOfJoins(
     cells,
     grouped.flatMap(({ group, permit }) => (permit === undefined ? [group!.key] : []))
@@ -76,8 +76,8 @@ export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
 })
 
 /**
- * Returns the number of a free permit, or `undefined` if the group is full. Jobs of one group may give different limits.
- * The lowest limit counts, among the new job and the jobs that have a permit.
+ * Returns the number of a free permit, or `undefined` if the group is full. Jobs of one group may give different
+ * limits. The lowest limit counts, among the new job and the jobs that have a permit.
  *
  * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
  * time that the rate limit allows one start.
@@ -91,8 +91,8 @@ const freePermit = (taken: ReadonlyArray<Permit>, limit: number): number | undef
 }
 
 /**
- * Lets a job that could start join its group. Returns its metadata with a permit, or as blocked at the end of the group's
- * wait queue.
+ * Lets a job that could start join its group. Returns its metadata with a permit, or as blocked at the end of the
+ * group's wait queue.
  */
 export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMetadata => {
   const { concurrency, key } = metadata.group!
@@ -114,8 +114,8 @@ const admit = (tx: TxView, cells: JobCells, job: StoredJob, permit: number): voi
 }
 
 /**
- * Gives the free permits of a group to the first jobs in its wait queue. The caller has read the beginning of that queue,
- * `first`, with the limit `firstLimit`.
+ * Gives the free permits of a group to the first jobs in its wait queue. The caller has read the beginning of that
+ * queue, `first`, with the limit `firstLimit`.
  */
 const admitAll = (
   tx: TxView,

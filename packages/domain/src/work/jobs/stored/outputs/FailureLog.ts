@@ -1,7 +1,7 @@
 /**
- * Keeps the failed attempts of each job, each in a cell of its own: `(name, null, "failure", id, index)`. The metadata of
- * a job has only their number (`logged`). So the metadata stays small, and a transaction that deletes the job can compute
- * these keys without a read.
+ * Keeps the failed attempts of each job, each in a cell of its own: `(name, null, "failure", id, index)`. The metadata
+ * of a job has only their number (`logged`). So the metadata stays small, and a transaction that deletes the job can
+ * compute these keys without a read.
  */
 import * as Schema from "effect/Schema"
 import { shorten } from "../../../../data/collections/queue/leases/describeCause.ts"

@@ -1,7 +1,7 @@
 /**
  * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
  *
- * A `used` entry is what stays of a deleted job. An *outcome* is the cell for a job whose id a newer job has taken.
+ * An *outcome* is the cell for a job whose id a newer job has taken.
  *
  * | output | is in |
  * |---|---|

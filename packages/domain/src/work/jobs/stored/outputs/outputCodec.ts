@@ -15,8 +15,8 @@ export type Output = typeof Output.Type
 export const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
 /**
- * Copies JSON. Encoding and decoding both copy, because a caller could otherwise change a cached metadata by changing its
- * own object.
+ * Copies JSON. Encoding and decoding both copy, because a caller could otherwise change a job's cached metadata by
+ * changing its own object.
  */
 export const copy = (json: Schema.Json): Schema.Json => JSON.parse(JSON.stringify(json)) as Schema.Json
 

@@ -192,7 +192,7 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Gives a job a new metadata, usually with another state. Two things can override that state. A job that was cancelled,
+   * Gives a job new metadata, usually with another state. Two things can override that state. A job that was cancelled,
    * removed or put off during its run ends as was decided then. A job that should wait is blocked instead, if a child
    * is pending or its group is full.
    */
@@ -256,8 +256,8 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Ends a job with its final `metadata`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
-   * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `tellParents`.
+   * Ends a job with its final `metadata`. The job is deleted instead if it is not to be kept (`isKept`), or if a next
+   * job has its id. Returns the parents that no longer wait for this job. The caller must pass them to `tellParents`.
    */
   private end(tx: TxView, job: StoredJob, metadata: JobMetadata, isKept: boolean): ReadonlyArray<Flows.Settled> {
     const { cancel, hasNext } = job.metadata
@@ -344,8 +344,8 @@ export class JobStates extends JobCells {
    * Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more.
    */
   prefetchEnds(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
-    const records = jobs.map(({ metadata }) => metadata)
-    const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
+    const allMetadata = jobs.map(({ metadata }) => metadata)
+    const linked = allMetadata.filter(({ group, parents }) => group !== undefined || parents !== undefined)
     const followed = jobs.filter(({ metadata }) => metadata.hasNext === true)
     if (linked.length + followed.length === 0) return
     const { keys, ranges } = Flows.readsOfEnds(linked)
@@ -411,9 +411,9 @@ export class JobStates extends JobCells {
     else this.endAsDecided(tx, { ...job, metadata })
   }
 
-  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobMetadata): void {
-    const next = this.dropNext(tx, job, { state: marked.cancel! })
-    const metadata = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.metadata) }
+  private stop(tx: TxView, job: StoredJob, { hasNext: _, ...flagged }: JobMetadata): void {
+    const next = this.dropNext(tx, job, { state: flagged.cancel! })
+    const metadata = next === undefined ? flagged : { ...flagged, lastSerial: Outcomes.lastSerialOf(next.metadata) }
     if (metadata.state === "active") this.replace(tx, job, { ...job, metadata })
     else this.endAsDecided(tx, { ...job, metadata })
   }
@@ -582,10 +582,10 @@ export class JobStates extends JobCells {
     if (jobs.length > 1 || jobs[0]?.metadata.isHeld === true) this.prefetchStarts(tx, jobs)
     for (const [i, job] of jobs.entries()) {
       if (job.metadata.schedule === undefined) this.move(tx, job, { ...job.metadata, state: "waiting" })
-      // The last job of the schedule may be among the remaining jobs of this batch, with a metadata that is outdated now.
+      // The last job of the schedule may be among the remaining jobs of this batch, with metadata that is outdated now.
       else if (this.runSchedule(tx, job)) return { count: i + 1, isMore: true }
       // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
-      // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
+      // parents, which may be among the remaining jobs of this batch. Their metadata would be outdated, so the batch
       // stops.
       if (job.metadata.cancel !== undefined) return { count: i + 1, isMore: true }
     }

@@ -98,8 +98,8 @@ const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyA
  * child is among the jobs, one more read is needed. The limit is 2 instead of 1, because a transaction that has written
  * in a range asks for one entry more (`readMerged.ts`).
  */
-export const readsOfEnds = (records: ReadonlyArray<JobMetadata>) => {
-  const links = records.flatMap(({ parents = [] }) => parents)
+export const readsOfEnds = (jobs: ReadonlyArray<JobMetadata>) => {
+  const links = jobs.flatMap(({ parents = [] }) => parents)
   const parents = Array.from(byParent(links), ([parent]) => parent!)
   return {
     keys: [...links.map((link) => childKey(link, false, link.index)), ...parents.map(locatorOf)],
@@ -232,8 +232,8 @@ export const toldAfter = ({ told }: JobMetadata, added: ReadonlyArray<ParentLink
   )?.slice(-maxParents)
 
 /** Returns what `hasOutcome` reads for these jobs, for a prefetch. */
-export const readsOfRetries = (records: ReadonlyArray<JobMetadata>): ReadonlyArray<Key> =>
-  records.flatMap(({ told = [] }) => told.map((link) => childKey(link, true, link.index)))
+export const readsOfRetries = (jobs: ReadonlyArray<JobMetadata>): ReadonlyArray<Key> =>
+  jobs.flatMap(({ told = [] }) => told.map((link) => childKey(link, true, link.index)))
 
 /** Whether the parent `link` still has an outcome of this child. */
 export const hasOutcome = (tx: TxView, link: ParentLink, child: JobRef): boolean =>

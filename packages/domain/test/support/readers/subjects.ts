@@ -1,4 +1,4 @@
-/** All parts, and those that have no keys: single values, sequences and jobs. */
+/** All subjects, and those that have no keys: single values, sequences and jobs. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -15,14 +15,14 @@ import {
   DTopic,
   Tx
 } from "../../../src/index.ts"
-import * as Keyed from "./keyedParts.ts"
-import { drawLifetime, maxCopies, numbers, type Part, type Run, step, type Write } from "./Part.ts"
+import * as Keyed from "./keyedSubjects.ts"
+import { drawLifetime, maxCopies, numbers, type Subject, type Run, step, type Write } from "./Subject.ts"
 
 const value = Schema.Int
 
 const ref = DRef.make("ref", { value, initial: -1 })
 
-const refPart: Part<{ value: number; expiry: number }> = {
+const refSubject: Subject<{ value: number; expiry: number }> = {
   name: ref.name,
   empty: { value: -1, expiry: Infinity },
   fill: () => step("set(0)", ref.set(0), (m) => (m.value = 0)),
@@ -41,7 +41,7 @@ const refPart: Part<{ value: number; expiry: number }> = {
 
 const counter = DCounter.make("counter")
 
-export const counterPart: Part<{ n: number }> = {
+export const counterSubject: Subject<{ n: number }> = {
   name: counter.name,
   empty: { n: 0 },
   fill: () => step("increment", counter.increment, (m) => m.n++),
@@ -58,7 +58,7 @@ export const counterPart: Part<{ n: number }> = {
 
 const struct = DStruct.make("struct", { fields: { a: value, b: value }, initial: { a: 0, b: 0 } })
 
-const structPart: Part<{ a: number; b: number }> = {
+const structSubject: Subject<{ a: number; b: number }> = {
   name: struct.name,
   empty: { a: 0, b: 0 },
   fill: () => step("setField(a, 1)", struct.setField("a", 1), (m) => (m.a = 1)),
@@ -76,7 +76,7 @@ const structPart: Part<{ a: number; b: number }> = {
 const Doc = Schema.Struct({ n: value, by: Schema.Record(Schema.String, value) })
 const doc = DDoc.make("doc", { value: Doc, initial: { n: 0, by: {} } })
 
-const docPart: Part<{ n: number; by: Record<string, number> }> = {
+const docSubject: Subject<{ n: number; by: Record<string, number> }> = {
   name: doc.name,
   empty: { n: 0, by: {} },
   fill: () => step("n.set(1)", doc.at("n").set(1), (m) => (m.n = 1)),
@@ -94,7 +94,7 @@ type Items = Array<number>
 
 const bytes = DBytes.make("bytes")
 
-const bytesPart: Part<Items> = {
+const bytesSubject: Subject<Items> = {
   name: bytes.name,
   empty: [],
   fill: () => step("fill", bytes.append(Uint8Array.from(numbers(20))), (m) => m.push(...numbers(20))),
@@ -117,7 +117,7 @@ const bytesPart: Part<Items> = {
 
 const list = DList.make("list", { value })
 
-const listPart: Part<Items> = {
+const listSubject: Subject<Items> = {
   name: list.name,
   empty: [],
   fill: () => step("fill", list.appendAll(numbers(20)), (m) => m.push(...numbers(20))),
@@ -148,7 +148,7 @@ interface QueueModel {
 }
 
 /** Items are sorted by `rankOf`, and then by the order of their offers. */
-const queuePart = (queue: DQueue.DQueue<number>, offer: (n: number) => Run, rankOf: (n: number) => number) => {
+const queueSubject = (queue: DQueue.DQueue<number>, offer: (n: number) => Run, rankOf: (n: number) => number) => {
   const offerAll = (items: Items) =>
     step<QueueModel>(`offer(${items.join()})`, Tx.transact(Effect.forEach(items, offer)), (m) => {
       m.items.push(...items)
@@ -158,7 +158,7 @@ const queuePart = (queue: DQueue.DQueue<number>, offer: (n: number) => Run, rank
     ...step(text, effect, (m) => m.items.splice(0, count)),
     halfway: (m) => void (m.leaving = m.items.splice(0, count).length)
   })
-  const part: Part<QueueModel> = {
+  const subject: Subject<QueueModel> = {
     name: queue.name,
     empty: { items: [], leaving: 0 },
     fill: () => offerAll(numbers(20)),
@@ -181,7 +181,7 @@ const queuePart = (queue: DQueue.DQueue<number>, offer: (n: number) => Run, rank
       ]
     }
   }
-  return part
+  return subject
 }
 
 const queue = DQueue.make("queue", { value })
@@ -190,7 +190,7 @@ const priorityOf = (n: number) => n % 3
 
 const topic = DTopic.make("topic", { value, timeToLive: Infinity })
 
-const topicPart: Part<Items> = {
+const topicSubject: Subject<Items> = {
   name: topic.name,
   empty: [],
   fill: () => step("fill", topic.publishAll(numbers(20)), (m) => m.push(...numbers(20))),
@@ -211,7 +211,7 @@ type JobsModel = Map<string, "waiting" | "cancelled">
 
 const addJob = (id: string) => step<JobsModel>(`add(${id})`, jobs.add(1, { id }), (m) => m.set(id, "waiting"))
 
-const jobsPart: Part<JobsModel> = {
+const jobsSubject: Subject<JobsModel> = {
   name: jobs.name,
   empty: new Map(),
   fill: () => addJob("0"),
@@ -250,23 +250,23 @@ const jobsPart: Part<JobsModel> = {
   }
 }
 
-/** One part for each kind of collection. */
-export const parts: ReadonlyArray<Part> = [
+/** One subject for each kind of collection. */
+export const subjects: ReadonlyArray<Subject> = [
   Keyed.plainMap,
   Keyed.expiringMap,
   Keyed.indexedMap,
   Keyed.mapWithTotals,
   Keyed.mapWithIndexBehind,
-  Keyed.setPart,
-  Keyed.countersPart,
-  refPart,
-  counterPart,
-  structPart,
-  docPart,
-  bytesPart,
-  listPart,
-  queuePart(queue, queue.offer, () => 0),
-  queuePart(priorityQueue, (n) => priorityQueue.offer(n, { priority: priorityOf(n) }), priorityOf),
-  topicPart,
-  jobsPart
+  Keyed.setSubject,
+  Keyed.countersSubject,
+  refSubject,
+  counterSubject,
+  structSubject,
+  docSubject,
+  bytesSubject,
+  listSubject,
+  queueSubject(queue, queue.offer, () => 0),
+  queueSubject(priorityQueue, (n) => priorityQueue.offer(n, { priority: priorityOf(n) }), priorityOf),
+  topicSubject,
+  jobsSubject
 ]

@@ -1,4 +1,4 @@
-/** The parts that have keys: maps with expiry, indexes or totals, a set, and counters by key. */
+/** The subjects that have keys: maps with expiry, indexes or totals, a set, and counters by key. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -6,7 +6,7 @@ import * as Stream from "effect/Stream"
 import { DCounter, DMap, DSet, Tx } from "../../../src/index.ts"
 import type { Step } from "../collections/subjects/Subject.ts"
 import type { Prng } from "../../../testing/Prng.ts"
-import { drawBounds, drawLifetime, drawRange, inRange, numbers, type Part, type Range, type Run, step } from "./Part.ts"
+import { drawBounds, drawLifetime, drawRange, inRange, numbers, type Subject, type Range, type Run, step } from "./Subject.ts"
 
 type Model = Map<number, { readonly value: number; readonly expiry: number }>
 type Entry = readonly [key: number, value: number]
@@ -115,7 +115,7 @@ const expiryWrites = (map: DMap.DMap<number, number>, keys: number, random: Prng
   })
 ]
 
-const mapPart = (map: DMap.DMap<number, number>, keys: number): Part<Model> => ({
+const mapSubject = (map: DMap.DMap<number, number>, keys: number): Subject<Model> => ({
   name: map.name,
   empty: new Map(),
   fill: (random) => {
@@ -129,7 +129,7 @@ const mapPart = (map: DMap.DMap<number, number>, keys: number): Part<Model> => (
 const keys = 60
 const plain = DMap.make("plain", ints)
 
-export const plainMap = mapPart(plain, keys)
+export const plainMap = mapSubject(plain, keys)
 
 /** A read of so many keys that its transaction counts as long from the start. */
 export const readOfManyKeys = step<Model>("getMany(all keys)", plain.getMany(numbers(keys)), (m, now) =>
@@ -137,12 +137,12 @@ export const readOfManyKeys = step<Model>("getMany(all keys)", plain.getMany(num
 )
 
 /** Its streams have several pages. */
-export const largeMap = mapPart(DMap.make("large", ints), 6_000)
+export const largeMap = mapSubject(DMap.make("large", ints), 6_000)
 
 const expiring = DMap.make("expiring", ints)
 
-export const expiringMap: Part<Model> = {
-  ...mapPart(expiring, keys),
+export const expiringMap: Subject<Model> = {
+  ...mapSubject(expiring, keys),
   writes: (random) => [...mapWrites(expiring, keys, random), ...expiryWrites(expiring, keys, random)]
 }
 
@@ -169,16 +169,16 @@ const totalOf = (m: Model, now: number, group: number) => {
 
 const indexed = DMap.indexed("indexed", { ...ints, indexes })
 
-export const indexedMap: Part<Model> = {
-  ...mapPart(indexed, keys),
+export const indexedMap: Subject<Model> = {
+  ...mapSubject(indexed, keys),
   reads: (random, pause) => [...mapReads(indexed, keys, random, pause), ...indexReads(indexed.by.value, random, pause)],
   writes: (random) => [...mapWrites(indexed, keys, random), ...expiryWrites(indexed, keys, random)]
 }
 
-const totalsPart = (name: string, writer: (declared: DMap.DMap<number, number>, random: Prng) => typeof declared) => {
+const totalsSubject = (name: string, writer: (declared: DMap.DMap<number, number>, random: Prng) => typeof declared) => {
   const map = DMap.indexed(name, { ...ints, indexes, totals })
-  const part: Part<Model> = {
-    ...mapPart(map, keys),
+  const subject: Subject<Model> = {
+    ...mapSubject(map, keys),
     reads: (random, pause) => {
       const [group, range] = [random.below(7), drawRange(random, 7)]
       const all = (m: Model, now: number) => numbers(7).map((each) => [each, totalOf(m, now, each)] as const)
@@ -197,19 +197,19 @@ const totalsPart = (name: string, writer: (declared: DMap.DMap<number, number>, 
     },
     writes: (random) => mapWrites(writer(map, random), keys, random)
   }
-  return part
+  return subject
 }
 
-export const mapWithTotals = totalsPart("totals", (declared) => declared)
+export const mapWithTotals = totalsSubject("totals", (declared) => declared)
 
 const undeclared = DMap.make("behind", ints)
 
 /** Half of its writers declare neither its index nor its total, so readers find both behind. */
-export const mapWithIndexBehind = totalsPart("behind", (declared, random) => random.pick([declared, undeclared]))
+export const mapWithIndexBehind = totalsSubject("behind", (declared, random) => random.pick([declared, undeclared]))
 
 const set = DSet.make("set", { value: Schema.Int })
 
-export const setPart: Part<Model> = {
+export const setSubject: Subject<Model> = {
   name: set.name,
   empty: new Map(),
   fill: (random) => {
@@ -245,7 +245,7 @@ const addTo = (key: number, delta: number) =>
     put(m, [[key, (m.get(key)?.value ?? 0) + delta]])
   )
 
-export const countersPart: Part<Model> = {
+export const countersSubject: Subject<Model> = {
   name: counters.name,
   empty: new Map(),
   fill: () => addTo(0, 1),

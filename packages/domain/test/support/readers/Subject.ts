@@ -1,4 +1,4 @@
-/** A part is one collection with a plain JavaScript model of it, and the reads and writes that a history draws for both. */
+/** A collection under test, a plain JavaScript model of it, and the reads and writes that a history draws for both. */
 import type * as Effect from "effect/Effect"
 import type { Store } from "../../../src/index.ts"
 import type { Step } from "../collections/subjects/Subject.ts"
@@ -11,7 +11,7 @@ export interface Write<M> extends Step<M> {
   readonly halfway?: (model: M) => void
 }
 
-export interface Part<M = any> {
+export interface Subject<M = any> {
   readonly name: string
   readonly empty: M
   /** The first write. A reader must find enough to lose. */
@@ -28,8 +28,8 @@ export const maxCopies = 3
 export const step = <M>(text: string, effect: Run, model: Step<M>["model"]): Step<M> => ({ text, effect, model })
 
 /**
- * The models count time in periods of this length. All calls run in the first half of a period, and what expires does so
- * in the second half. So no result depends on the speed of the machine.
+ * The models count time in periods of this length. All calls run in the first half of a period, and what expires does
+ * so in the second half. So no result depends on the speed of the machine.
  */
 export const periodMillis = 600_000
 
