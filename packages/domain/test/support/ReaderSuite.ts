@@ -96,7 +96,11 @@ const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
 
 const shareOneStream = Effect.fnUntraced(function* (world: World) {
   const ends = yield* Effect.forEach(numbers(50), (i) =>
-    startReport(world, { mode: i % 2 === 0 ? readOnly : byDefault, before: [], after: [subjects[i % subjects.length]!] })
+    startReport(world, {
+      mode: i % 2 === 0 ? readOnly : byDefault,
+      before: [],
+      after: [subjects[i % subjects.length]!]
+    })
   )
   // Those that end must not take the past from the others.
   for (const end of world.random.shuffle(ends)) yield* Effect.andThen(world.writeMany(1, subjects), end)

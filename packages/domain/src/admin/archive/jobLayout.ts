@@ -34,10 +34,7 @@ const optionalMillis = Schema.optionalKey(Schema.Finite)
 const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
 const flag = Schema.optionalKey(Schema.Literal(true))
 
-/**
- * The fields of a `JobMetadata`, in the order in which a line has them. The fields about a current run are not
- * exported.
- */
+/** The fields of `JobMetadata`, in the order in which a line has them. Those about a current run are not exported. */
 const metadata = {
   name: Schema.optionalKey(Schema.String),
   serial: optionalCount,
@@ -102,7 +99,9 @@ const finished = Schema.Literals(["completed", "dead", "cancelled"])
 const afterRun = (active: JobMetadata): JobMetadata => {
   const { postponed, ...metadata } = withoutRun(active)
   if (metadata.cancel !== undefined) return { ...metadata, state: "delayed" }
-  return postponed === undefined ? { ...metadata, state: "waiting" } : { ...metadata, state: "delayed", ready: postponed }
+  return postponed === undefined
+    ? { ...metadata, state: "waiting" }
+    : { ...metadata, state: "delayed", ready: postponed }
 }
 
 /**

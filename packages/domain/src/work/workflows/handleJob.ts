@@ -194,7 +194,9 @@ const generationOf = ({ journal, state }: WorkflowRun, key: string): number => {
     ...(step && state._tag !== "finalizing" ? [] : [key, key.replace(/^\d+-/, "")]),
     ...(label ? [choiceOf(label)] : [])
   ]
-  return (names.map((name) => journal.get("generation", labelOf("step", name))).find(Boolean) ?? journal.get("generation")!).value
+  return (
+    names.map((name) => journal.get("generation", labelOf("step", name))).find(Boolean) ?? journal.get("generation")!
+  ).value
 }
 
 const refusal = (holds: string | undefined): string =>

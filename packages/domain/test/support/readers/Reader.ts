@@ -75,14 +75,22 @@ export const everything = (subjects: ReadonlyArray<Subject>, random: Prng, pause
   all(subjects.flatMap((subject) => subject.reads(random, pause).map((read) => reading({ ...read, subject }))))
 
 /** Draws a body of `size` reads, with pauses, concurrent fibers and branches. */
-export const drawBody = (subjects: ReadonlyArray<Subject>, random: Prng, size: number, pause: Effect.Effect<void>): Body => {
+export const drawBody = (
+  subjects: ReadonlyArray<Subject>,
+  random: Prng,
+  size: number,
+  pause: Effect.Effect<void>
+): Body => {
   if (size === 1) {
     const subject = random.pick(subjects)
     const read = reading({ ...random.pick(subject.reads(random, random.chance(0.5) ? pause : Effect.void)), subject })
     return random.chance(0.25) ? all([read, pausing(pause)]) : read
   }
   const firstSize = random.between(1, size - 1)
-  const [first, second] = [drawBody(subjects, random, firstSize, pause), drawBody(subjects, random, size - firstSize, pause)]
+  const [first, second] = [
+    drawBody(subjects, random, firstSize, pause),
+    drawBody(subjects, random, size - firstSize, pause)
+  ]
   const both = all([first, second], random.chance(0.3))
   const around = (name: string, effect: Run<Results>): Body => ({ ...both, text: `${name}(${both.text})`, effect })
   switch (random.below(10)) {

@@ -181,7 +181,10 @@ export class World {
 
   /** Draws a write of one or two of the subjects, and commits it. */
   write(subjects: ReadonlyArray<Subject>, random: Prng.Prng, isOwn = random.chance(0.5)): Effect.Effect<void> {
-    const draw = (subject: Subject) => ({ ...random.pick(subject.writes(random, this.timeline.modelOf(subject))), subject })
+    const draw = (subject: Subject) => ({
+      ...random.pick(subject.writes(random, this.timeline.modelOf(subject))),
+      subject
+    })
     return this.alone(
       Effect.suspend(() => {
         const writes = random

@@ -6,7 +6,17 @@ import * as Stream from "effect/Stream"
 import { DCounter, DMap, DSet, Tx } from "../../../src/index.ts"
 import type { Step } from "../collections/subjects/Subject.ts"
 import type { Prng } from "../../../testing/Prng.ts"
-import { drawBounds, drawLifetime, drawRange, inRange, numbers, type Subject, type Range, type Run, step } from "./Subject.ts"
+import {
+  drawBounds,
+  drawLifetime,
+  drawRange,
+  inRange,
+  numbers,
+  type Subject,
+  type Range,
+  type Run,
+  step
+} from "./Subject.ts"
 
 type Model = Map<number, { readonly value: number; readonly expiry: number }>
 type Entry = readonly [key: number, value: number]
@@ -175,7 +185,10 @@ export const indexedMap: Subject<Model> = {
   writes: (random) => [...mapWrites(indexed, keys, random), ...expiryWrites(indexed, keys, random)]
 }
 
-const totalsSubject = (name: string, writer: (declared: DMap.DMap<number, number>, random: Prng) => typeof declared) => {
+const totalsSubject = (
+  name: string,
+  writer: (declared: DMap.DMap<number, number>, random: Prng) => typeof declared
+) => {
   const map = DMap.indexed(name, { ...ints, indexes, totals })
   const subject: Subject<Model> = {
     ...mapSubject(map, keys),

@@ -69,7 +69,11 @@ const holdCommit = Effect.fnUntraced(function* ({ subjects, racing, world }: Rou
   return gate.open
 })
 
-const playRound = Effect.fnUntraced(function* (world: World, subjects: ReadonlyArray<Subject>, modes: ReadonlyArray<Mode>) {
+const playRound = Effect.fnUntraced(function* (
+  world: World,
+  subjects: ReadonlyArray<Subject>,
+  modes: ReadonlyArray<Mode>
+) {
   const { random } = world
   const endsPeriod = random.chance(0.3)
   const round: Round = { world, subjects, endsPeriod, hasOnePeriod: !endsPeriod, racing: [] }

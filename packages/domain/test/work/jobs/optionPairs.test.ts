@@ -75,7 +75,9 @@ const ignoredOf = Effect.fnUntraced(function* (options: DJobs.AddOptions, isFoll
   if (outcome === "kept") return undefined
   const keepsTime = options.onDuplicate === "replace" && (outcome === "replaced" || isFollowed)
   const metadata = yield* newest
-  return names.filter((name) => name in options && !(name === "delay" && keepsTime) && !rows[name][1](metadata, options))
+  return names.filter(
+    (name) => name in options && !(name === "delay" && keepsTime) && !rows[name][1](metadata, options)
+  )
 })
 
 it.each(Object.keys(situations))("no option of a pair is ignored if the id is %s", async (situation) => {

@@ -53,7 +53,9 @@ for (const [where, place] of Object.entries(places)) {
 
 law("a loop may wait for one signal until it has come", function* ({ log, note }) {
   const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
-  const it = yield* scenario(() => all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end))))))
+  const it = yield* scenario(() =>
+    all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
+  )
   yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), it.result])
   assert.deepStrictEqual(log, ["day", "cancel"])
 })

@@ -30,7 +30,9 @@ for (const [what, [kind, wait]] of Object.entries(successors))
   law(`a step that is added to a loop before ${what} runs only in later iterations`, function* ({ log }) {
     let isNew = false
     const it = yield* scenario(() =>
-      iterations((i) => all(isNew ? added(log, `mail ${i}`, { [kind]: `next ${i}` }) : Effect.void, wait(`next ${i}`, i)))
+      iterations((i) =>
+        all(isNew ? added(log, `mail ${i}`, { [kind]: `next ${i}` }) : Effect.void, wait(`next ${i}`, i))
+      )
     )
     const pass = (i: number) => all(it.send(`next ${i}`), open.add(i), Effect.sleep(8_000))
     const { stop } = yield* it.work

@@ -56,7 +56,8 @@ const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata 
  * `sample` may have only some of the `total` jobs in that state.
  */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
-  if (own.length === sample.length && own[0]!.metadata.name === undefined) return some(Math.max(total, own.length), noun)
+  if (own.length === sample.length && own[0]!.metadata.name === undefined)
+    return some(Math.max(total, own.length), noun)
   return `${sample.length < total ? "at least " : ""}${some(own.length, noun)}`
 }
 

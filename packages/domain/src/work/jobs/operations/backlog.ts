@@ -45,7 +45,9 @@ const oldestInGroups = (tx: TxView, cells: JobCells, permits: Range): number => 
   const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
   const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
   tx.prefetch([], queues)
-  const queued = queues.flatMap((queue) => peekWithOwnWrites(tx, queue)).map((entry) => cells.jobAt(entry).metadata.ready)
+  const queued = queues
+    .flatMap((queue) => peekWithOwnWrites(tx, queue))
+    .map((entry) => cells.jobAt(entry).metadata.ready)
   return Math.floor(Math.min(...queued, ...taken.flatMap(({ heldSince }) => heldSince ?? [])))
 }
 

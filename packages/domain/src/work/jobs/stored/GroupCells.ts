@@ -130,6 +130,8 @@ export class GroupCells {
   }
 
   private permitKey(job: StoredJob | undefined): Key | undefined {
-    return job?.metadata.permit === undefined ? undefined : this.permits + encode([job.metadata.group!.key, job.metadata.permit])
+    return job?.metadata.permit === undefined
+      ? undefined
+      : this.permits + encode([job.metadata.group!.key, job.metadata.permit])
   }
 }

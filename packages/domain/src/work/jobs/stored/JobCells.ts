@@ -78,7 +78,8 @@ export const isDone = ({ state }: Pick<JobMetadata, "state">): boolean =>
  * Whether an active job was cancelled, removed or put off during its run. What becomes of the job then no longer
  * depends on how its handler ends.
  */
-export const isDecided = ({ cancel, postponed }: JobMetadata): boolean => cancel !== undefined || postponed !== undefined
+export const isDecided = ({ cancel, postponed }: JobMetadata): boolean =>
+  cancel !== undefined || postponed !== undefined
 
 /** The part of a job that determines its position in a list. */
 export const listPositionOf = (
@@ -305,7 +306,9 @@ export class JobCells extends JobKeys {
 
   /** Returns the keys that `getValue` reads for these jobs, for a prefetch. */
   valueKeys(jobs: ReadonlyArray<StoredJob>): ReadonlyArray<Key> {
-    return jobs.flatMap(({ id, metadata }) => (metadata.valueBytes === undefined ? [] : [this.valueKey(id, metadata.serial)]))
+    return jobs.flatMap(({ id, metadata }) =>
+      metadata.valueBytes === undefined ? [] : [this.valueKey(id, metadata.serial)]
+    )
   }
 
   /** Lets the store make the first `count` waiting jobs active, at the commit. */

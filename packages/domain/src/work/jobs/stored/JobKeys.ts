@@ -101,7 +101,8 @@ export const entryOf = ({ metadata, value }: StoredJob): Value => {
   // Copies the fields that are not in the key. Destructuring with `...rest` would be six times slower than this loop.
   let rest: Record<string, unknown> | undefined
   let field: keyof JobMetadata
-  for (field in metadata) if (metadata[field] !== undefined && !isInKey(field, metadata)) (rest ??= {})[field] = metadata[field]
+  for (field in metadata)
+    if (metadata[field] !== undefined && !isInKey(field, metadata)) (rest ??= {})[field] = metadata[field]
   return encodeJob({ metadata: rest ?? plainMetadata, value })
 }
 

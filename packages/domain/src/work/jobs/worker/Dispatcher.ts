@@ -243,7 +243,9 @@ export class Dispatcher<A, B> {
       this.state = "unknown"
       return Sessions.renew(base.store, dispatch.session)
     })
-    const undone = Effect.onExit(started, (exit) => (Exit.isSuccess(exit) ? Effect.void : this.undo(dispatch, open, exit)))
+    const undone = Effect.onExit(started, (exit) =>
+      Exit.isSuccess(exit) ? Effect.void : this.undo(dispatch, open, exit)
+    )
     // The completions may be why the dispatch has failed: a result is invalid, or all together are too large. That must
     // not stop the worker. `undo` has ended each of these runs in a transaction of its own, where only the bad run
     // fails.

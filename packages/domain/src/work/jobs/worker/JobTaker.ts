@@ -116,7 +116,8 @@ export class JobTaker<A> {
     const values = this.queue.base.values.convertAll(found, ({ job }) => this.valueToRun(tx, job))
     // The rate limit has not counted a job that was late when it was taken. So such a job must not start, even if the
     // clock has been set back since. That is why the time of the take counts, too.
-    const isLate = ({ metadata }: StoredJob) => missesDeadline(metadata, Math.max(tx.nowMillis(), metadata.started ?? 0))
+    const isLate = ({ metadata }: StoredJob) =>
+      missesDeadline(metadata, Math.max(tx.nowMillis(), metadata.started ?? 0))
     const late = found.map(({ job }) => job).filter(isLate)
     if (late.length > 0) cells.endLate(tx, late)
     const opened = found.map(({ cell, job, key }, i) => {

@@ -270,8 +270,7 @@ export class Maintenance {
 
   /**
    * One tick of a worker: takes the role of the scheduler if needed, and does the scheduler's work if the worker has
-   * that role. `isNew` says that this is the worker's first tick under this name. `last` is the result of its previous
-   * tick.
+   * that role. `isNew` is set in the worker's first tick under this name. `last` is the result of the one before.
    */
   private tick(
     session: Sessions.Session,

@@ -108,7 +108,9 @@ export class Failures {
    * clearly led to `cause`, and offers all removed ones as choices for an operator.
    */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
-    const inside = [...this.all].filter(([, { coroutine }]) => outer.every((segment, i) => coroutine.path[i] === segment))
+    const inside = [...this.all].filter(([, { coroutine }]) =>
+      outer.every((segment, i) => coroutine.path[i] === segment)
+    )
     for (const [name] of inside) this.all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
     // An error identifies a failure only if no other step has failed with the same value, such as an equal string.

@@ -31,7 +31,8 @@ export const idOf = (path: Path): string => JSON.stringify(path)
  * Whether a wait is inside a step. A replay does not run a step that has an outcome, so it need not wait for such
  * events.
  */
-const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((segment) => segment.startsWith(labelOf("step", "")))
+const isInsideStep = (path: Path): boolean =>
+  path.slice(0, -1).some((segment) => segment.startsWith(labelOf("step", "")))
 
 const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 

@@ -27,7 +27,9 @@ const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "
 const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
   const given = new Set(labels)
   const related = journal.paths.filter((path) => path.some((label) => given.has(label)))
-  const ofChildren = labels.flatMap((label) => (label.startsWith("owned ") ? labelOf("signal", splitLabel(label)[1]) : []))
+  const ofChildren = labels.flatMap((label) =>
+    label.startsWith("owned ") ? labelOf("signal", splitLabel(label)[1]) : []
+  )
   return new Set([...labels, ...ofChildren, ...related.flat()])
 }
 
@@ -44,7 +46,8 @@ const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void =>
   const renewed = stepsAmong(undone)
   for (const name of stepsAmong([...labelsOf(journal, "step", "begun"), ...journal.paths.flat()]))
     if (renewed.has(name)) journal.remove("generation", labelOf("step", name), "now")
-    else if (!journal.has("generation", labelOf("step", name))) journal.put("generation", labelOf("step", name), before, "now")
+    else if (!journal.has("generation", labelOf("step", name)))
+      journal.put("generation", labelOf("step", name), before, "now")
   journal.put("generation", "", { at, value: value.generation }, "now")
 }
 

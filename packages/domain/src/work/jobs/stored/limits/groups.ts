@@ -46,7 +46,11 @@ export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
   const all = [...new Set(groups)]
   return {
     keys: all.map((key) => cells.groups.gateKey(key)),
-    ranges: all.flatMap((key) => [lastOf(cells, key), { ...lastOf(cells, key), limit: 2 }, cells.groups.permitRange(key)])
+    ranges: all.flatMap((key) => [
+      lastOf(cells, key),
+      { ...lastOf(cells, key), limit: 2 },
+      cells.groups.permitRange(key)
+    ])
   }
 }
 
@@ -110,7 +114,10 @@ export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMet
 const admit = (tx: TxView, cells: JobCells, job: StoredJob, permit: number): void => {
   const metadata = { ...job.metadata, since: job.metadata.ready, ready: startMillis(tx), position: undefined, permit }
   const isNext = metadata.follows !== undefined
-  cells.replace(tx, job, { ...job, metadata: isNext ? metadata : Gates.pass(tx, cells, { ...metadata, state: "waiting" }) })
+  cells.replace(tx, job, {
+    ...job,
+    metadata: isNext ? metadata : Gates.pass(tx, cells, { ...metadata, state: "waiting" })
+  })
 }
 
 /**
@@ -136,7 +143,10 @@ const admitAll = (
     if (free(Number.POSITIVE_INFINITY) === undefined) return
     const { id, metadata } = page.at(-1)!
     limit *= 4
-    page = cells.listJobs(tx, "blocked", { ...firstOf(cells, key, limit), start: successor(cells.listKey(id, metadata)) })
+    page = cells.listJobs(tx, "blocked", {
+      ...firstOf(cells, key, limit),
+      start: successor(cells.listKey(id, metadata))
+    })
   }
 }
 

@@ -158,7 +158,8 @@ export class JobStates extends JobCells {
     // With a lower concurrency, the job may have no right to its permit. It then joins its group anew.
     const losesPermit = permit !== undefined && (metadata.group?.concurrency ?? 0) < group!.concurrency
     if (!moves && !losesPermit && group?.key === metadata.group?.key) {
-      this.replace(tx, job, { ...given, metadata: { ...metadata, state, ready, delayedAt, permit, position, isHeld, since } })
+      const inPlace = { ...metadata, state, ready, delayedAt, permit, position, isHeld, since }
+      this.replace(tx, job, { ...given, metadata: inPlace })
       if (metadata.group === undefined || JSON.stringify(group) === JSON.stringify(metadata.group)) return
       // The job has other limits for its group now, which may let jobs start, or hold them back.
       this.applyGate(tx, metadata.group.key)
@@ -456,7 +457,11 @@ export class JobStates extends JobCells {
   }
 
   /** Lets the next job of a deleted job start. It inherits the `parents` and `children` that are given. */
-  private startNext(tx: TxView, job: StoredJob, { children, parents }: Pick<JobMetadata, "children" | "parents">): void {
+  private startNext(
+    tx: TxView,
+    job: StoredJob,
+    { children, parents }: Pick<JobMetadata, "children" | "parents">
+  ): void {
     const next = this.nextOf(tx, job)
     if (next === undefined) return
     const { follows, ...rest } = next.metadata
@@ -706,7 +711,8 @@ export class JobStates extends JobCells {
     const { failures = 0, firstFailed = reason.finished } = job.metadata
     const counted = { failures: failures + 1, firstFailed, triedBy }
     const ready = finiteMillis(now + (backoffMillis ?? 0))
-    const isDead = backoffMillis === undefined || job.metadata.isLastAttempt === true || missesDeadline(job.metadata, ready)
+    const isDead =
+      backoffMillis === undefined || job.metadata.isLastAttempt === true || missesDeadline(job.metadata, ready)
     if (isDead) this.endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
     else if (backoffMillis === 0) this.endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
     else
@@ -722,7 +728,8 @@ export class JobStates extends JobCells {
     if (isDecided(metadata)) return
     const failure = { attempt: attemptsOf(metadata), started: metadata.started!, session: metadata.session!, ...reason }
     const after = metadata.hasNext === true ? this.getJob(tx, id, false) : undefined
-    if (after === undefined || after.metadata.serial === metadata.serial) return this.failures.set(tx, id, logged, failure)
+    if (after === undefined || after.metadata.serial === metadata.serial)
+      return this.failures.set(tx, id, logged, failure)
     // The next job with its id has replaced the job. The failure is logged under the new job, because it would
     // otherwise leave no trace.
     this.replace(tx, after, { ...after, metadata: { ...after.metadata, logged: 1 } })
@@ -747,7 +754,8 @@ export class JobStates extends JobCells {
     const interruptions = (job.metadata.interruptions ?? 0) + 1
     const backoff = backoffAfterInterruption(interruptions)
     const ready = interruptions === 1 ? job.metadata.ready : startMillis(tx) + backoff
-    this.move(tx, job, { ...withoutRun(job.metadata), interruptions, ready, state: backoff > 0 ? "delayed" : "waiting" })
+    const state = backoff > 0 ? "delayed" : "waiting"
+    this.move(tx, job, { ...withoutRun(job.metadata), interruptions, ready, state })
   }
 
   /**

@@ -321,7 +321,8 @@ const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: Store
   // parent that had the same id. It would then settle the new cell when it ends, so that link is dropped.
   const older = job === first ? [] : (first.metadata.parents ?? [])
   const others = older.filter((link) => !isSameLink(link, parent))
-  if (others.length < older.length) cells.replace(tx, first, { ...first, metadata: { ...first.metadata, parents: others } })
+  if (others.length < older.length)
+    cells.replace(tx, first, { ...first, metadata: { ...first.metadata, parents: others } })
   return undefined
 }
 

@@ -20,7 +20,8 @@ export const isDue = ({ follows, isHeld, state }: JobMetadata): boolean =>
 export const withTime = (metadata: JobMetadata, ready: number): JobMetadata => ({
   ...metadata,
   ready,
-  startBy: metadata.startBy === undefined ? undefined : metadata.startBy - Math.floor(metadata.ready) + Math.floor(ready)
+  startBy:
+    metadata.startBy === undefined ? undefined : metadata.startBy - Math.floor(metadata.ready) + Math.floor(ready)
 })
 
 /** Returns the metadata of a debounced job, which is due at the latest when the job that it `replaces` had to be. */
