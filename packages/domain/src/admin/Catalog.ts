@@ -115,7 +115,7 @@ export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Ef
   (stored) => [...new Set(stored.map(({ name }) => name))]
 )
 
-const isOfJobs = ({ text }: Registry.SchemaRecord): boolean =>
+const isOfJobs = ({ text }: Registry.RegisteredSchema): boolean =>
   // A corrupt description must not hide the other queues.
   Result.getOrElse(
     Result.try(() => (JSON.parse(text) as Registry.Description).kind === "DJobs"),
@@ -160,8 +160,8 @@ export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadabl
     (stored, checks) => (stored.length === 0 ? Option.none() : Option.some(open(name, stored, checks)))
   )
 
-/** Makes the entry of one collection. `stored` has the records of all its Schemas, the newest last. */
-const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks: Checks): Entry | Unreadable => {
+/** Makes the entry of one collection. `stored` has all its registered Schemas, the newest last. */
+const open = (name: string, stored: ReadonlyArray<Registry.RegisteredSchema>, checks: Checks): Entry | Unreadable => {
   let storedKind = ""
   let readable: RestoredSchema | undefined
   let redact = redactor([])

@@ -158,7 +158,7 @@ const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
 
 /**
  * Records that the handler of an item has begun, after a stop of its worker has interrupted it. The handler may have
- * had effects already. The record is a checkpoint of the job. Without it, the workflow would take the item for one that
+ * had effects already. This saves a checkpoint of the job. Without it, the workflow would take the item for one that
  * has not begun, and remove it.
  */
 const noteBegun = ({ saveCheckpoint }: ItemRun) =>

@@ -1,7 +1,6 @@
 /**
- * Opens the stores of all partitions, for the Layer of `Partitions.ts`. A *partition* is one of several independent
- * stores, and its *marker* is the cell that says which partition it is (`marker.ts`). A store that does not answer at
- * the start is opened when it is needed.
+ * Opens the stores of all partitions, for the Layer of `Partitions.ts`. It checks that each store is the partition that
+ * it should be (`marker.ts`). A store that does not answer at the start is opened when it is needed.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -42,7 +41,7 @@ export interface PartitionStores<out E> {
 const hasStoreFailed = (error: unknown): error is StoreError => StoreError.is(error) && isStoreFailure(error)
 
 /** What this process has of one partition: its store once that is open, and the fiber that opens and verifies it. */
-interface Slot<E> {
+interface PartitionState<E> {
   partition?: Markers.Partition
   /**
    * The object that `StoreClient.opened` was when the marker was checked. A new epoch replaces that object, so the
@@ -65,7 +64,7 @@ export const make = Effect.fnUntraced(function* <E, R>(
   const stores = yield* Scope.fork(yield* Effect.scope, "parallel")
   const background = yield* Scope.fork(yield* Effect.scope)
   const context = yield* Effect.context<R>()
-  const slots = Array.from({ length: count }, (): Slot<E> => ({}))
+  const states = Array.from({ length: count }, (): PartitionState<E> => ({}))
   const indexes = new Map<StoreShape, number>()
   const fork: PartitionStores<E>["fork"] = (self) => Effect.setContext(Effect.forkIn(self, background), context)
 
@@ -77,31 +76,31 @@ export const make = Effect.fnUntraced(function* <E, R>(
     store.engine.partition = { count, index, label }
     store.engine.outages.owner.log.label = label
     indexes.set(store, index)
-    return (slots[index]!.partition = { store, count, index, label })
+    return (states[index]!.partition = { store, count, index, label })
   })
 
-  const set = yield* start(slots, open)
+  const set = yield* start(states, open)
 
   const verify = Effect.fnUntraced(function* (index: number) {
-    const slot = slots[index]!
-    const partition = slot.partition ?? (yield* open(index))
+    const state = states[index]!
+    const partition = state.partition ?? (yield* open(index))
     const { opened } = partition.store.engine
     yield* Markers.verify(partition, set)
     Markers.guard(partition, set)
-    slot.verifiedIn = opened
+    state.verifiedIn = opened
     return partition.store
   })
   const at = (index: number) =>
     Effect.suspend(() => {
-      const slot = slots[index]!
-      const store = slot.partition?.store
-      if (store !== undefined && slot.verifiedIn === store.engine.opened) return Effect.succeed(store)
-      if (slot.opening !== undefined && slot.opening.pollUnsafe() === undefined) return Fiber.join(slot.opening)
+      const state = states[index]!
+      const store = state.partition?.store
+      if (store !== undefined && state.verifiedIn === store.engine.opened) return Effect.succeed(store)
+      if (state.opening !== undefined && state.opening.pollUnsafe() === undefined) return Fiber.join(state.opening)
       // The check runs in a fiber of its own, because several callers share it, and a caller may be inside a
       // transaction.
-      return Fiber.join((slot.opening = Effect.runSync(fork(verify(index)))))
+      return Fiber.join((state.opening = Effect.runSync(fork(verify(index)))))
     })
-  const outages = slots.map(
+  const outages = states.map(
     (_, index) =>
       new Outages({
         isClosed: () => background.state._tag === "Closed",
@@ -113,8 +112,8 @@ export const make = Effect.fnUntraced(function* <E, R>(
         })
       })
   )
-  const hasAnswered = (index: number) => slots[index]!.verifiedIn !== undefined
-  const unchecked = (index: number) => slots[index]!.partition?.store
+  const hasAnswered = (index: number) => states[index]!.verifiedIn !== undefined
+  const unchecked = (index: number) => states[index]!.partition?.store
   const all: PartitionStores<E> = {
     count,
     at,
@@ -131,13 +130,13 @@ export const make = Effect.fnUntraced(function* <E, R>(
  * Opens the partitions that answer. Returns the name that their markers share, which identifies this set of partitions.
  */
 const start = Effect.fnUntraced(function* <E>(
-  slots: ReadonlyArray<Slot<E>>,
+  states: ReadonlyArray<PartitionState<E>>,
   open: (index: number) => Effect.Effect<Markers.Partition, E>
 ) {
   const look = (index: number) =>
     Effect.flatMap(open(index), (partition) => Effect.map(Markers.read(partition), (marker) => ({ partition, marker })))
   const results = yield* Effect.forEach(
-    slots,
+    states,
     (_, index) =>
       Effect.catchIf(Effect.map(look(index), Result.succeed), hasStoreFailed, (error) =>
         Effect.succeed(Result.fail(error))
@@ -152,7 +151,7 @@ const start = Effect.fnUntraced(function* <E>(
       found.map(({ marker }) => marker)
     )
     for (const { partition } of found) Markers.guard(partition, set)
-    for (const slot of slots) slot.verifiedIn = slot.partition!.store.engine.opened
+    for (const state of states) state.verifiedIn = state.partition!.store.engine.opened
     return set
   }
   if (found.length === 0 || found.some(({ marker }) => marker === undefined)) return yield* Effect.fail(outage)
@@ -160,10 +159,10 @@ const start = Effect.fnUntraced(function* <E>(
   yield* Effect.forEach(found, ({ partition }) => Markers.verify(partition, set), { concurrency: "unbounded" })
   for (const { partition } of found) {
     Markers.guard(partition, set)
-    slots[partition.index]!.verifiedIn = partition.store.engine.opened
+    states[partition.index]!.verifiedIn = partition.store.engine.opened
   }
   yield* Effect.logWarning(
-    `${slots.length - found.length} of ${slots.length} partitions do not answer. Their calls fail until they do, and the others work. ${outage.message}`
+    `${states.length - found.length} of ${states.length} partitions do not answer. Their calls fail until they do, and the others work. ${outage.message}`
   )
   return set
 })

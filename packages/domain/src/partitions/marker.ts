@@ -1,7 +1,6 @@
 /**
- * Writes and checks the *marker* of a partition, for `PartitionStores.ts`: the cell that says which partition a store
- * is. A process with another count, another order or a wrong address would look for keys where they are not, so it is
- * refused.
+ * Writes and checks the marker that says which partition a store is, for `PartitionStores.ts`. A process with another
+ * count, another order or a wrong address would look for keys where they are not, so it is refused.
  *
  * The first process marks partition 0, then the others, and then records in partition 0 that all are marked. From then
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
@@ -15,7 +14,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { auditLog, partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
-import { keysBelow, readSchemas, schemasPrefix } from "../data/schema/SchemaRecords.ts"
+import { keysBelow, readSchemas, schemasPrefix } from "../data/schema/SchemaCells.ts"
 import { partitionChecks, refuseDuringRestore } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
 import type * as Client from "../stm/client/StoreClient.ts"
@@ -117,7 +116,7 @@ const refuseData = (partition: Partition, tx: TxView): void => {
 }
 
 /** Marks a store, unless it has a marker. Without `set`, the store becomes the first partition of a new set. */
-const mark = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
+const writeMarker = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
   run(partition, (tx) => {
     const found = markerIn(tx)
     if (found !== undefined) return check(partition, found, set)
@@ -143,9 +142,9 @@ export const establish = Effect.fnUntraced(function* (
   if (isUnmarked)
     yield* Effect.forEach(all, (each) => run(each, (tx) => markerIn(tx) ?? refuseData(each, tx)), unbounded)
   // Partition 0 is read again, because another process may have marked it since `found` was read.
-  const { isNew, ...marker } = yield* isUnmarked ? mark(first, undefined) : verify(first, undefined)
+  const { isNew, ...marker } = yield* isUnmarked ? writeMarker(first, undefined) : verify(first, undefined)
   const unsure = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
-  yield* Effect.forEach(unsure, (each) => (isNew ? mark : verify)(each, marker.set), unbounded)
+  yield* Effect.forEach(unsure, (each) => (isNew ? writeMarker : verify)(each, marker.set), unbounded)
   // All partitions are marked now, so `isNew` is removed from the marker of partition 0.
   if (isNew) yield* run(first, (tx) => tx.set(partitionMarker, jsonValue(marker)))
   return marker.set

@@ -115,8 +115,8 @@ export const fromText = (what: string, schema: AnySchema, text: string): Effect.
         )
   }
   const plain = decode(text)
-  // If the text is JSON with a `"$weft"` mark (the type tag of `JsonCodec`) and does not fit, the user has made a
-  // mistake. Don't accept it as a plain string.
+  // If the text is JSON with a type tag of `JsonCodec` and does not fit, the user has made a mistake. Don't accept it
+  // as a plain string.
   if (Exit.isSuccess(plain) && (parsed === text || !text.includes('"$weft"'))) return Effect.succeed(plain.value)
   const [reason] = json.cause.reasons
   const why = reason?._tag === "Fail" ? reason.error.message : "it is invalid"

@@ -38,7 +38,7 @@ export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown
  * stay bytes. This is a function, so that a bundler can leave the codec of keys out of a page that uses no ranges.
  *
  * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON: an
- * array, or an object that marks the member of a union. No encoded key begins with `[` or `{`.
+ * array, or an object with a type tag. No encoded key begins with `[` or `{`.
  */
 const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
   const asJson = () => Schema.fromJsonString(JsonCodec.of(firstPartsOf(key.ast) ?? Schema.Never))

@@ -16,7 +16,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { isExpired } from "../../core/values/ValueMetadata.ts"
 import { mismatchOf } from "../../data/schema/Comparison.ts"
-import * as Records from "../../data/schema/SchemaRecords.ts"
+import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { restoreNotComplete } from "../../stm/store/restoreMarker.ts"
 import { type KeySpan, type Page, scan } from "../../stm/store/scan.ts"
 import { storeIn } from "../../stm/engine/StoreKey.ts"
@@ -27,7 +27,7 @@ import { type Line, onlyKey } from "./Layout.ts"
 
 /** A collection whose schemas were read. */
 export type Source = PreparedCollection &
-  ReturnType<typeof ExportedSchemas.from> & { readonly stored: Records.StoredSchemas }
+  ReturnType<typeof ExportedSchemas.from> & { readonly stored: SchemaCells.StoredSchemas }
 
 /** What a scan is turned into. Its functions may throw `StoreError`. */
 export interface Output<A> {
@@ -92,7 +92,7 @@ class Exporter<A> {
     this.output = output
     this.ranges = [
       onlyKey(restoreMarker),
-      ...collections.map(({ base }) => Records.keysBelow(Records.schemasPrefix + encodePart(base.name))),
+      ...collections.map(({ base }) => SchemaCells.keysBelow(SchemaCells.schemasPrefix + encodePart(base.name))),
       ...collections.flatMap(({ layout }) => layout.ranges)
     ]
     this.sections = collections.flatMap(({ layout: { ranges } }, index) =>
@@ -128,11 +128,11 @@ class Exporter<A> {
 const sourceOf = (collection: PreparedCollection, cells: ReadonlyArray<Item>): Source => {
   const { description, name } = collection.base.registration
   const label = `Collection ${JSON.stringify(name)}`
-  const stored = Records.storedOf(cells, name)
+  const stored = SchemaCells.storedOf(cells, name)
   if (stored.history.isDropping) {
     throw mismatchOf(name, `${label} is being dropped, and a part of it is gone. Nothing was exported. Finish the drop`)
   }
-  const exported = orCorrupt(Records.schemasPrefix + encodePart(name), () =>
+  const exported = orCorrupt(SchemaCells.schemasPrefix + encodePart(name), () =>
     ExportedSchemas.from(stored, name, description)
   )
   const other = exported.schemas.descriptions.find(({ format, kind }) => format !== 1 || kind !== description.kind)

@@ -6,14 +6,14 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { IndexRecords } from "../../data/collections/map/IndexRecords.ts"
+import { IndexRegistry } from "../../data/collections/map/IndexRegistry.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
-import { readStored } from "../../data/schema/SchemaRecords.ts"
+import { readStored } from "../../data/schema/SchemaCells.ts"
 import { keysOf } from "../../data/schema/valueCells.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import type { Partition } from "../../stm/client/StoreClient.ts"
@@ -297,7 +297,7 @@ export const clearCollection = <R>(
         if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
         return cells.length === limit
       })
-      if (base.registration.description.kind === "DMap") new IndexRecords(base).abandon(tx, !hasMore)
+      if (base.registration.description.kind === "DMap") new IndexRegistry(base).abandon(tx, !hasMore)
       return hasMore
     })
   return Effect.asVoid(Effect.repeat(inSmallSteps(maxClearedCells, step), { while: (hasMore) => hasMore }))

@@ -57,7 +57,7 @@ export const onlyKey = (key: Key): KeySpan => ({ start: key, end: successor(key)
 export const expiryField = { expiresMillis: Schema.optionalKey(Schema.Number) }
 
 /** Returns the expiry time of a value as a part of its line. */
-export const expiryPart = (value: Value): Line => {
+export const expiryFieldOf = (value: Value): Line => {
   const expiry = expiryOf(value)
   return expiry === undefined ? {} : { expiresMillis: expiry }
 }

@@ -15,7 +15,7 @@ import type { Partition } from "../../stm/client/StoreClient.ts"
 import type { ExportedSchemas } from "./ExportedSchemas.ts"
 import { lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
 import type { Line } from "./Layout.ts"
-import { type CodecAt, isBytes, partsOf, type Path } from "./ValueText.ts"
+import { type CodecAt, isBytes, codecsOf, type Path } from "./ValueText.ts"
 
 /** A line that can be stored. */
 export interface CheckedLine {
@@ -51,9 +51,9 @@ export class LineReader {
     const { registration } = collection.base
     const { fields, key, kind, value } = collection.description
     const comparison = registration.isAdopted ? undefined : new Comparison(registration, schemas.stored)
-    this.verdicts = comparison === undefined ? [] : schemas.stored.records.map((each) => comparison.verdictOn(each))
+    this.verdicts = comparison === undefined ? [] : schemas.stored.registered.map((each) => comparison.verdictOn(each))
     const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
-    this.own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
+    this.own = comparison?.own && { number: comparison.own.number, codecAt: schema && codecsOf(kind, schema) }
     this.keyTests = schemas.descriptions.map((description, i) => {
       // A key Schema with a type of the application's own can't be restored. Any key is accepted then.
       const restored = () =>

@@ -15,11 +15,11 @@ import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts
 import { codecOf } from "../../data/collections/base/Collection.ts"
 import { DocNode } from "../../data/collections/doc/DocNode.ts"
 import * as FastParser from "../../data/schema/fast/FastParser.ts"
-import { markKey } from "../../data/schema/json/forms.ts"
+import { typeTagKey } from "../../data/schema/json/forms.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import type { Codec } from "../../data/schema/Codec.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import type { Description } from "../../data/schema/SchemaRecords.ts"
+import type { Description } from "../../data/schema/SchemaCells.ts"
 
 /** The field of a `DStruct`, or the keys that lead to a leaf of a `DDoc`. Empty for all other kinds. */
 export type Path = ReadonlyArray<string>
@@ -33,7 +33,7 @@ interface CellSchema {
 }
 
 /** Divides a Schema into cells, as the kind of its collection does. */
-export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
+export const codecsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
   if (kind === "DDoc") {
     const root = new DocNode(schema.ast)
     return (path) => {
@@ -41,21 +41,21 @@ export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
       return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
     }
   }
-  const partOf = (ast: SchemaAST.AST): CellSchema => {
-    const part = Schema.make<Schema.Top>(ast)
-    return { schema: part, codec: codecOf(part) }
+  const cellSchemaOf = (ast: SchemaAST.AST): CellSchema => {
+    const ofCell = Schema.make<Schema.Top>(ast)
+    return { schema: ofCell, codec: codecOf(ofCell) }
   }
   if (kind !== "DStruct" || !SchemaAST.isObjects(schema.ast)) {
-    const whole = partOf(schema.ast)
+    const whole = cellSchemaOf(schema.ast)
     return () => whole
   }
-  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, partOf(type)]))
+  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, cellSchemaOf(type)]))
   return ([field]) => fields.get(field!)
 }
 
 /** A value as its bytes, with schema number 0. */
 const StoredBytes = Schema.Struct({
-  [markKey]: Schema.Literal("stored"),
+  [typeTagKey]: Schema.Literal("stored"),
   value: Schema.Uint8ArrayFromBase64.check(
     Schema.makeFilter((bytes) => bytes.length >= headerBytes && !hasMetadata(bytes), { expected: "a stored value" })
   )
@@ -65,7 +65,7 @@ const encodeBytes = Schema.encodeSync(StoredBytes)
 const decodeBytes = Schema.decodeUnknownSync(StoredBytes)
 
 /** Whether a value was exported as its bytes. */
-export const isBytes = (json: unknown): boolean => (json as Schema.JsonObject | null)?.[markKey] === "stored"
+export const isBytes = (json: unknown): boolean => (json as Schema.JsonObject | null)?.[typeTagKey] === "stored"
 
 /** A loop is several times as fast as `every`. */
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => {
@@ -81,51 +81,51 @@ interface Converter {
 export class ValueText {
   /** Whether the Schema that was restored from the store has all checks of the application's own Schema. */
   readonly isExact: boolean
-  private readonly partAt: CodecAt
+  private readonly codecAt: CodecAt
   private readonly converters = new Map<CellSchema, Converter>()
 
   constructor({ kind, value }: Description) {
     const restored = Option.liftThrowable(() => {
       const { isExact, schema } = restoreSchema(value!)
-      return { isExact, partAt: partsOf(kind, schema) }
+      return { isExact, codecAt: codecsOf(kind, schema) }
     })()
     this.isExact = Option.exists(restored, ({ isExact }) => isExact)
-    this.partAt = Option.isSome(restored) ? restored.value.partAt : () => undefined
+    this.codecAt = Option.isSome(restored) ? restored.value.codecAt : () => undefined
   }
 
-  private converterOf(part: CellSchema): Converter {
-    const known = this.converters.get(part)
+  private converterOf(cell: CellSchema): Converter {
+    const known = this.converters.get(cell)
     if (known !== undefined) return known
     // A restored Schema needs no services.
-    const json = JsonCodec.of(part.schema as Schema.Codec<unknown, unknown>)
+    const json = JsonCodec.of(cell.schema as Schema.Codec<unknown, unknown>)
     const converter = {
       toJson: FastParser.encodeSync(json),
       fromJson: FastParser.decodeSync(json, { onExcessProperty: "error" })
     }
-    this.converters.set(part, converter)
+    this.converters.set(cell, converter)
     return converter
   }
 
   /** Returns the JSON of a value, without its metadata. */
   toJson(stored: Value, path: Path, key: Key): Schema.Json {
     const bytes = withSchemaNumber(hasMetadata(stored.bytes) ? withoutMetadata(stored.bytes) : stored.bytes, 0)
-    const part = this.partAt(path)
+    const cell = this.codecAt(path)
     const readable =
-      part &&
+      cell &&
       Result.try(() => {
-        const json = this.converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
+        const json = this.converterOf(cell).toJson(cell.codec.decode(new Value(bytes), key))
         const again = this.fromJson(json, path, key)
         return isSame(again, bytes) ? json : undefined
       })
     const json = readable && Result.getOrUndefined(readable)
-    return json === undefined ? encodeBytes({ [markKey]: "stored", value: bytes }) : json
+    return json === undefined ? encodeBytes({ [typeTagKey]: "stored", value: bytes }) : json
   }
 
   /** Returns the bytes of a value, with schema number 0. Throws an error that says why the JSON does not fit. */
   fromJson(json: unknown, path: Path, key: Key): Uint8Array {
     if (isBytes(json)) return decodeBytes(json).value
-    const part = this.partAt(path)
-    if (part === undefined) throw new TypeError("its Schema has no such part, or only its application can encode it")
-    return part.codec.encode(this.converterOf(part).fromJson(json), 0, key).bytes
+    const cell = this.codecAt(path)
+    if (cell === undefined) throw new TypeError("its Schema has no such part, or only its application can encode it")
+    return cell.codec.encode(this.converterOf(cell).fromJson(json), 0, key).bytes
   }
 }

@@ -16,7 +16,7 @@ import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts
 import * as FastParser from "../../data/schema/fast/FastParser.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import * as Records from "../../data/schema/SchemaRecords.ts"
+import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 import { forArchive } from "../Catalog.ts"
@@ -56,10 +56,10 @@ export interface Batch {
   readonly entries: ReadonlyArray<Entry>
 }
 
-const schemasOf = (stored: Records.StoredSchemas): ReadonlyArray<StoredSchema> => {
+const schemasOf = (stored: SchemaCells.StoredSchemas): ReadonlyArray<StoredSchema> => {
   const { migrations, retired } = stored.history
-  const all = Records.fromOldToCurrent(stored).map(({ number, text }) => {
-    const { key, kind, value } = JSON.parse(text) as Records.Description
+  const all = SchemaCells.fromOldToCurrent(stored).map(({ number, text }) => {
+    const { key, kind, value } = JSON.parse(text) as SchemaCells.Description
     return { number, key: key!, value: kind === "DSet" ? undefined : value }
   })
   const current = all.at(-1)
@@ -78,7 +78,7 @@ export const describe = (
 ): Effect.Effect<{ readonly schemas: ReadonlyArray<StoredSchema>; readonly size: number }, StoreError, Store> => {
   const { sizeKey } = new Collection({ name, kind: "DMap" })
   return Operation.make(Store, "Entries.describe", (tx) => ({
-    schemas: schemasOf(Records.readStored(tx, name)),
+    schemas: schemasOf(SchemaCells.readStored(tx, name)),
     size: tx.counter(sizeKey)
   }))
 }

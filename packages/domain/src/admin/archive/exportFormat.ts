@@ -65,11 +65,11 @@ const leadToSchemas = Schema.makeFilter(
   { expected: "migrations to schemas of this collection" }
 )
 
-/** What the first line says of a collection. `parts` has its other Schemas, such as that of the results of jobs. */
+/** What the first line says of a collection. */
 const Heading = Schema.Struct({
   name: Schema.String,
   ...Schemas.fields,
-  parts: Schema.optionalKey(Schema.Record(Schema.String, Schemas.check(leadToSchemas)))
+  subSchemas: Schema.optionalKey(Schema.Record(Schema.String, Schemas.check(leadToSchemas)))
 }).check(leadToSchemas)
 
 export type Heading = typeof Heading.Type

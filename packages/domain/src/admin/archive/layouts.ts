@@ -23,7 +23,7 @@ import { jobLayout } from "./jobLayout.ts"
 import {
   expiryField,
   withLineExpiry,
-  expiryPart,
+  expiryFieldOf,
   type Layout,
   type Line,
   onlyKey,
@@ -62,7 +62,7 @@ const mapLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     keyOf: ({ key }) => key,
-    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryPart(value) }),
+    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryFieldOf(value) }),
     cellOf: ({ key }) => cellOf(key),
     write: (tx, { expiresMillis, key, value }) => {
       const cellKey = cellOf(key)
@@ -78,7 +78,7 @@ const setLayout = (base: Collection<any>): Layout => {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
     keyOf: ({ value }) => value,
-    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryPart(value) }),
+    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryFieldOf(value) }),
     cellOf: ({ value }) => cellOf(value),
     write: (tx, { expiresMillis, value }) => {
       const cellKey = cellOf(value)
@@ -93,7 +93,7 @@ const refLayout = (base: Collection<any>): Layout => {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: ({ value }) => ({ value, ...expiryPart(value) }),
+    read: ({ value }) => ({ value, ...expiryFieldOf(value) }),
     write: (tx, line) => tx.set(base.items, withLineExpiry(base, tx, line["value"], line))
   }
 }
@@ -237,7 +237,7 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
         ...stateOf(key),
         ...(deliveries === 0 ? {} : { deliveries }),
         ...(failure === undefined ? {} : { failure }),
-        ...expiryPart(value)
+        ...expiryFieldOf(value)
       }
     },
     write: (tx, line, index) => {

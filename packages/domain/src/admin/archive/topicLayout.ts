@@ -12,7 +12,7 @@ import { type Cursor, cursorOf, cursorValue } from "../../data/collections/topic
 import {
   expiryField,
   withLineExpiry,
-  expiryPart,
+  expiryFieldOf,
   type Layout,
   type Line,
   onlyKey,
@@ -85,7 +85,7 @@ export const topicLayout = (base: Collection<any>): Layout => {
         const line = { subscription: decodePart(key, subscriptions.length).part }
         return { kind: "subscription", cursor: cursorOf(value), line }
       }
-      const line = { value, ...expiryPart(value) }
+      const line = { value, ...expiryFieldOf(value) }
       return { kind: "message", cursor: key.slice(base.items.length), line }
     },
     readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),

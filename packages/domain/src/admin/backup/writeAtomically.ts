@@ -8,7 +8,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 
 /** The end of the name of an unfinished file. */
-const partEnd = /^\.[0-9a-f]{16}\.part$/
+const unfinishedEnd = /^\.[0-9a-f]{16}\.part$/
 
 /**
  * Writes bytes to a new file that only its owner can read. `check` gets the unfinished file, and can refuse it. Removes
@@ -17,7 +17,7 @@ const partEnd = /^\.[0-9a-f]{16}\.part$/
 export const writeAtomically = <A, E, R, E2, R2>(
   path: string,
   bytes: Stream.Stream<Uint8Array, E, R>,
-  check: (part: string) => Effect.Effect<A, E2, R2>
+  check: (unfinished: string) => Effect.Effect<A, E2, R2>
 ): Effect.Effect<A, E | E2 | PlatformError | StoreError, R | R2 | FileSystem.FileSystem> =>
   Effect.gen(function* () {
     const fs = yield* FileSystem.FileSystem
@@ -26,18 +26,18 @@ export const writeAtomically = <A, E, R, E2, R2>(
     const name = path.split(/[/\\]/).at(-1)!
     const directory = path.slice(0, path.length - name.length) || "./"
     for (const other of yield* Effect.orElseSucceed(fs.readDirectory(directory), () => [])) {
-      if (other.startsWith(name) && partEnd.test(other.slice(name.length))) {
+      if (other.startsWith(name) && unfinishedEnd.test(other.slice(name.length))) {
         yield* Effect.ignore(fs.remove(directory + other))
       }
     }
-    const part = `${path}.${Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(8)))}.part`
-    yield* Effect.addFinalizer(() => Effect.ignore(fs.remove(part)))
-    const file = yield* fs.open(part, { flag: "wx", mode: 0o600 })
+    const unfinished = `${path}.${Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(8)))}.part`
+    yield* Effect.addFinalizer(() => Effect.ignore(fs.remove(unfinished)))
+    const file = yield* fs.open(unfinished, { flag: "wx", mode: 0o600 })
     yield* Stream.runForEach(bytes, (chunk) => file.writeAll(chunk))
     yield* file.sync
-    const result = yield* check(part)
+    const result = yield* check(unfinished)
     yield* refuseExisting
-    yield* fs.rename(part, path)
+    yield* fs.rename(unfinished, path)
     // Some systems can't sync a directory.
     yield* Effect.ignore(Effect.flatMap(fs.open(directory), ({ sync }) => sync))
     return result

@@ -10,7 +10,7 @@ import { JobCells } from "../../work/jobs/stored/JobCells.ts"
 import * as Gates from "../../work/jobs/stored/limits/gates.ts"
 import * as Flows from "../../work/jobs/stored/states/flows.ts"
 import type { JobRef } from "../../work/jobs/types/JobTypes.ts"
-import { type Description, readSchemas, schemasPrefix } from "../../data/schema/SchemaRecords.ts"
+import { type Description, readSchemas, schemasPrefix } from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 
@@ -20,9 +20,9 @@ export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store
   "inspect.kinds",
   (tx) =>
     new Map(
-      readSchemas(tx, schemasPrefix).map((record) => {
-        const kind = Result.try(() => String((JSON.parse(record.text) as Description).kind))
-        return [record.name, Result.getOrElse(kind, () => "")]
+      readSchemas(tx, schemasPrefix).map((schema) => {
+        const kind = Result.try(() => String((JSON.parse(schema.text) as Description).kind))
+        return [schema.name, Result.getOrElse(kind, () => "")]
       })
     )
 )

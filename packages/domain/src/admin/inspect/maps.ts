@@ -8,7 +8,7 @@ import type * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection } from "../../data/collections/base/Collection.ts"
 import * as Description from "../../data/collections/base/Description.ts"
-import { IndexRecords, rangeWithin } from "../../data/collections/map/IndexRecords.ts"
+import { IndexRegistry, rangeWithin } from "../../data/collections/map/IndexRegistry.ts"
 import type { Page, PageOptions } from "../../data/collections/map/MapTypes.ts"
 import { planPage } from "../../data/collections/map/pages.ts"
 import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
@@ -19,7 +19,7 @@ import { mismatchOf } from "../../data/schema/Comparison.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
 import { rangeOf } from "../../data/schema/KeyRange.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import * as Records from "../../data/schema/SchemaRecords.ts"
+import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 
@@ -46,22 +46,22 @@ interface Hit {
   readonly mayBeStale: boolean
 }
 
-const partsOf = (map: object) => {
+const internalsOf = (map: object) => {
   const { base, key } = Description.of(map)!
   return { base, entryKey: new KeyOf<unknown>(key!, `map ${JSON.stringify(base.name)}`) }
 }
 
 /** Returns the indexes of a map, the newest generation of each first. Reads one cell for each. */
 export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, StoreError, Store> => {
-  const { base, entryKey } = partsOf(map)
-  const records = new IndexRecords(base)
+  const { base, entryKey } = internalsOf(map)
+  const registry = new IndexRegistry(base)
   return base.operation("indexes", (tx) =>
-    records
+    registry
       .list(tx)
       .toReversed()
       .flatMap((generation): ReadonlyArray<Index> => {
         const { id, isUnique, name, state } = generation
-        const definition = records.definitionOf(tx, id)
+        const definition = registry.definitionOf(tx, id)
         if (state === "dropping" || generation.isTotal === true || definition === undefined) return []
         const label = `index ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`
         const { schema: key } = restoreSchema(definition.key, "bounded")
@@ -71,8 +71,8 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
           base.operation("index", (inner) => {
             const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options)
             const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
-            inner.prefetch([records.listKey], [pending, cells])
-            if (records.stateOf(inner, id) !== "ready" || inner.range(pending).length > 0)
+            inner.prefetch([registry.listKey], [pending, cells])
+            if (registry.stateOf(inner, id) !== "ready" || inner.range(pending).length > 0)
               throw isBehind(base.name, label)
             const found = pageOf(inner.range(cells))
             const rows = found.entries.map((cell) => ({ cell: cell.key, ...splitIndexCell(cell, prefix.length) }))
@@ -105,13 +105,13 @@ interface Build {
 /** Returns the unfinished builds of the map with this name. Reads one cell if there are none. */
 export const buildsOf = (map: string): Effect.Effect<ReadonlyArray<Build>, StoreError, Store> => {
   const base = new Collection({ name: map, kind: "DMap" })
-  const records = new IndexRecords(base)
+  const registry = new IndexRegistry(base)
   return Operation.make(Store, "inspect.builds", (tx) =>
-    records
+    registry
       .list(tx)
       .filter(({ state }) => state === "building")
       .map(({ id, isTotal, name }) => {
-        const { count = 0, lease } = records.progressOf(tx, { id, name }) ?? {}
+        const { count = 0, lease } = registry.progressOf(tx, { id, name }) ?? {}
         const isRunning = lease !== undefined && lease.untilMillis > tx.nowMillis()
         return { name, kind: isTotal ? "total" : "index", indexed: count, size: tx.counter(base.sizeKey), isRunning }
       })
@@ -131,14 +131,14 @@ const isBehind = (collection: string, label: string): StoreError =>
  * example, a price in euros would then count as a price in cents.
  */
 export const needsMigration = (map: object, key: unknown): Effect.Effect<boolean, StoreError, Store> => {
-  const { base, entryKey } = partsOf(map)
+  const { base, entryKey } = internalsOf(map)
   return base.operation("needsMigration", (tx) => {
     const stored = tx.get(entryKey.encode(base.items, key))
     if (stored === undefined) return false
-    const { history, records } = Records.readStored(tx, base.name)
-    const text = records.find(({ number }) => number === schemaNumberOf(stored.bytes))?.text
+    const { history, registered } = SchemaCells.readStored(tx, base.name)
+    const text = registered.find(({ number }) => number === schemaNumberOf(stored.bytes))?.text
     if (text === base.registration.text) return false
-    const shape = text && (JSON.parse(text) as Records.Description).value
+    const shape = text && (JSON.parse(text) as SchemaCells.Description).value
     if (!shape || !fits(shape, base.registration.description.value!)) return true
     return history.migrations.some(({ from }) => fits(shape, from))
   })

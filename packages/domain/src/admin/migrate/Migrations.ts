@@ -150,17 +150,17 @@ export const migrate = <C extends Named, E = never, R = never>(
       // look empty. The untyped inbox is used, because the queue may not open with its new Schema yet.
       if (inbox !== undefined) yield* despiteOutages(base.store, inbox.untyped(base.name).catchUp())
       if (!ahead) yield* replaceIfEmpty(base)
-      const parts = [base, ...base.parts]
+      const collections = [base, ...base.subSchemas]
       let rewritten = 0
-      for (const part of parts) {
-        rewritten += yield* new Retirement(part, valuesPerStep).run
-        yield* liftFence(part)
+      for (const each of collections) {
+        rewritten += yield* new Retirement(each, valuesPerStep).run
+        yield* liftFence(each)
       }
       let done: MigrateProgress = { collection: base.name, rewritten, scanned: 0 }
       const indexes = Description.of(collection)?.indexUpkeep
       if (indexes !== undefined) yield* ahead ? indexes.buildAhead : indexes.prepare
       if (ahead) return done
-      for (const part of parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
+      for (const each of collections) done = yield* new Rewriter<E, R>(each, valuesPerStep, onProgress, done).run
       // Tries again the rows that were refused earlier, which the new Schema may accept. Then relays the new ones.
       if (inbox !== undefined)
         yield* despiteOutages(base.store, Effect.andThen(inbox.catchUp("refused"), inbox.catchUp()))

@@ -20,7 +20,7 @@ import {
   readStored,
   schemasPrefix,
   writeHistory
-} from "../../data/schema/SchemaRecords.ts"
+} from "../../data/schema/SchemaCells.ts"
 import { keysOf } from "../../data/schema/valueCells.ts"
 import { type KeySpan } from "../../stm/store/scan.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
@@ -50,9 +50,9 @@ const begin = (
   name: string,
   isFencing = true
 ): { readonly existed: boolean; readonly droppedIn: number } => {
-  const { history, records } = readStored(tx, name)
+  const { history, registered } = readStored(tx, name)
   if (history.isDropping) return { existed: true, droppedIn: history.droppedIn }
-  const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
+  const isEmpty = registered.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
   if (isEmpty) return { existed: false, droppedIn: history.droppedIn }
   const revision = raiseRevision(tx, name)
   const droppedIn = isFencing ? revision : history.droppedIn
@@ -66,7 +66,7 @@ const begin = (
 
 /** Removes cells from `start` on. `next`: where to go on, or `undefined` if the drop has ended. */
 const step = (tx: TxView, name: string, start: Key, limit: number) => {
-  const { history, parts = [], records } = readStored(tx, name)
+  const { history, subSchemas = [], registered } = readStored(tx, name)
   // Another process has finished the drop. What is there now belongs to a new collection.
   if (!history.isDropping) return { count: 0, next: undefined }
   const all = keysOf(name)
@@ -76,9 +76,9 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   // The cleanup of a dead session may have requeued an item under a key that the drop has passed already. So the drop
   // ends only with a step that has read from the first key to the last.
   if (start !== all.start) return { count: items.length, next: all.start }
-  writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: records.map(({ number }) => number) })
-  for (const [part, stored] of parts)
-    writeHistory(tx, name, { ...noHistory, dropped: stored.records.map(({ number }) => number) }, part)
+  writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: registered.map(({ number }) => number) })
+  for (const [subSchema, stored] of subSchemas)
+    writeHistory(tx, name, { ...noHistory, dropped: stored.registered.map(({ number }) => number) }, subSchema)
   return { count: items.length, next: undefined }
 }
 

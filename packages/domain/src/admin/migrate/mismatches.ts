@@ -56,8 +56,8 @@ export const findingsOf = Effect.fnUntraced(function* <E, R>(
   base: Collection<any>,
   verification: Verification<E, R>
 ): Effect.fn.Return<ReadonlyArray<Finding>, StoreError | E, any> {
-  const parts = [base, ...base.parts]
-  const found = yield* Effect.forEach(parts, ({ registration }) => registration.inspect())
+  const collections = [base, ...base.subSchemas]
+  const found = yield* Effect.forEach(collections, ({ registration }) => registration.inspect())
   const refusals = [
     ...found.flatMap((each) => each.mismatches),
     ...found.flatMap(({ schemas }) => schemas.fence.refusal ?? []).slice(0, 1),
@@ -70,7 +70,7 @@ export const findingsOf = Effect.fnUntraced(function* <E, R>(
   const indexes = Description.of(collection)?.indexUpkeep
   return [
     ...(inbox === undefined ? [] : yield* inboxMismatches(inbox, found[0]!.schemas)),
-    ...(yield* Effect.forEach(parts, (part, i) => ofEntries(part, found[i]!, verification.maxEntries))).flat(),
+    ...(yield* Effect.forEach(collections, (each, i) => ofEntries(each, found[i]!, verification.maxEntries))).flat(),
     ...warnings,
     ...(indexes === undefined ? [] : yield* indexes.problems(verification)).map(ofIndex),
     ...found.flatMap(({ comparison }) => comparison.effectOnRunning ?? []).map(warning)

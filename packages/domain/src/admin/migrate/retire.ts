@@ -7,8 +7,8 @@
  * schema, all values of that schema stay as they are.
  *
  * No process is fenced off. Instead, the schemas are marked as `retiring`, and the collection gets a new revision. That
- * makes all processes open the collection again. If one of them still writes under a marked schema, its write removes
- * the mark. A schema is retired if a last scan finds no value of it, and it still has the mark.
+ * makes all processes open the collection again. If one of them still writes under a marked schema, its write takes
+ * that schema off the list. A schema is retired if a last scan finds no value of it, and it is still `retiring`.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -58,14 +58,14 @@ export class Retirement {
     return Effect.gen({ self: this }, function* () {
       yield* this.withoutOpening((tx) => this.forgetReaders(tx))
       for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx)))
-        this.unneeded.set(registration.places.tagOf(each.record), each)
+        this.unneeded.set(registration.places.tagOf(each.schema), each)
       if (this.unneeded.size === 0) return 0
       yield* this.opening.open
       const forEachPage = (step: (items: ReadonlyArray<Item>) => Work<void>) =>
         despiteOutages(store, Stream.runForEach(this.candidates, step))
       yield* forEachPage((items) => this.survey(items))
       if (this.unneeded.size === 0) return 0
-      const revision = yield* this.withoutOpening((tx) => this.mark(tx))
+      const revision = yield* this.withoutOpening((tx) => this.markAsRetiring(tx))
       yield* forEachPage((items) => this.renumber(items.map(({ key }) => key)))
       yield* this.keepThoseWithValues
       yield* this.withoutOpening((tx) => this.retire(tx, revision))
@@ -79,10 +79,10 @@ export class Retirement {
 
   /**
    * The history records when a later release has read the values of this process's Schema through a migration
-   * (`readThrough`). This removes these records. After a rollback to this Schema, they would refuse a next release that
+   * (`readThrough`). This removes these entries. After a rollback to this Schema, they would refuse a next release that
    * makes the new field optional, and so needs no migration.
    *
-   * A record stays if the old values also fit the later Schema as they are. It is then the only sign that they need the
+   * An entry stays if the old values also fit the later Schema as they are. It is then the only sign that they need the
    * migration.
    */
   private forgetReaders(tx: TxView): void {
@@ -131,14 +131,14 @@ export class Retirement {
   }
 
   private get numbers(): ReadonlyArray<number> {
-    return Array.from(this.unneeded.values(), ({ record }) => record.number)
+    return Array.from(this.unneeded.values(), ({ schema }) => schema.number)
   }
 
   /**
-   * Marks the unneeded schemas as `retiring`, and returns the new revision. The marks that another call of `migrate`
-   * has set stay as they are, so that both calls can finish.
+   * Marks the unneeded schemas as `retiring`, and returns the new revision. Those that another call of `migrate` has
+   * marked stay as they are, so that both calls can finish.
    */
-  private mark(tx: TxView): number {
+  private markAsRetiring(tx: TxView): number {
     const { name, registration } = this.base
     const { history } = registration.readStored(tx)
     const revision = raiseRevision(tx, name)
@@ -196,9 +196,9 @@ export class Retirement {
   }
 
   /**
-   * Retires the unneeded schemas whose mark is from `revision` or earlier. If a mark is newer, a write has removed the
-   * first one, and another call of `migrate` has set it again. That write may have come after this call's scan, so the
-   * schema stays.
+   * Retires the unneeded schemas that are `retiring` since `revision` or earlier. If a schema has a later revision, a
+   * write has taken it off the list, and another call of `migrate` has added it again. That write may have come after
+   * this call's scan, so the schema stays.
    */
   private retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.base

@@ -91,7 +91,7 @@ export class Target {
     return Effect.gen({ self: this }, function* () {
       yield* source.confirm
       const wasFree = this.markerVersion === 0
-      yield* this.mark(source.fence!, false)
+      yield* this.writeMarker(source.fence!, false)
       // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
       // could then use this target, so the mover checks again, and removes the marker itself.
       if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
@@ -130,7 +130,7 @@ export class Target {
         // it is above every version of the old place, even those of the epoch that the handover begins there.
         const upTo = makeVersion(epoch - 1, maxNumber)
         const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
-        return this.mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
+        return this.writeMarker(source.fence!, true, { key: originKey, value: jsonValue(origin) })
       })
     )
   }
@@ -159,13 +159,13 @@ export class Target {
     return this.commit([{ key: restoreMarker, value: undefined }])
   }
 
-  private mark(
+  private writeMarker(
     { move, mover }: Cells.Ids,
     isComplete: boolean,
     ...more: ReadonlyArray<BackupRecord>
   ): Effect.Effect<void, StoreError> {
-    const marked = this.commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
-    return Effect.map(marked, () => void (this.markerVersion = this.version))
+    const written = this.commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
+    return Effect.map(written, () => void (this.markerVersion = this.version))
   }
 
   private raiseEpoch(above: Version): Effect.Effect<void, StoreError> {

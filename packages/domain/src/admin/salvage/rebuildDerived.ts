@@ -21,7 +21,7 @@ import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { JobCells, marker } from "../../work/jobs/stored/JobCells.ts"
 import { Codec } from "../../data/schema/Codec.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import { type Description, recordKey, schemasPrefix } from "../../data/schema/SchemaRecords.ts"
+import { type Description, schemaKey, schemasPrefix } from "../../data/schema/SchemaCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** The cells of a store. */
@@ -83,7 +83,7 @@ class Salvaged {
   /** Decodes a value by its stored schema. `undefined` if that is lost, or needs the application. */
   decode({ key, value }: Item): unknown {
     const number = schemaNumberOf(value.bytes)
-    const stored = this.cells.get(recordKey(this.name, number))
+    const stored = this.cells.get(schemaKey(this.name, number))
     if (stored === undefined) return undefined
     const decoded = Result.try(() => {
       if (!this.codecs.has(number))

@@ -11,8 +11,8 @@ import { childrenOf, Layouts } from "./ShapeLayout.ts"
 export type Path = ReadonlyArray<string>
 
 /**
- * Stands in the place of a secret. It is a *mark*: an object with the field `$weft`. `JsonCodec` escapes such objects
- * in users' data, so no string and no JSON of a user looks like it.
+ * Stands in the place of a secret. `JsonCodec` escapes objects with the field `$weft` in users' data, so no string and
+ * no JSON of a user looks like it.
  */
 const mask: Json = { $weft: "redacted" }
 
@@ -33,7 +33,7 @@ export const hasMask = (json: unknown): boolean =>
 
 const isRecord = (json: Json): json is JsonObject => Predicate.isObject(json)
 
-const isMarked = (json: Json, name?: string): json is JsonObject & { readonly value: Json } =>
+const hasTypeTag = (json: Json, name?: string): json is JsonObject & { readonly value: Json } =>
   isRecord(json) && Object.hasOwn(json, "$weft") && "value" in json && json["$weft"] === (name ?? json["$weft"])
 
 /**
@@ -93,7 +93,7 @@ class Finder {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
     const members = shapes.flatMap((shape) => this.layouts.members(shape))
     const found = members.map((member) => this.inMember(member, json))
-    if (isMarked(json)) found.push(json["$weft"] === "undefined" ? [] : this.below("value", members, json))
+    if (hasTypeTag(json)) found.push(json["$weft"] === "undefined" ? [] : this.below("value", members, json))
     return found.every((paths) => paths === undefined) ? whole : found.flatMap((paths) => paths ?? [])
   }
 
@@ -104,7 +104,7 @@ class Finder {
 
   /** Returns `undefined` if the JSON is not of this member. */
   private inMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
-    if (isRedacted(shape)) return isMarked(json, "undefined") ? [] : whole
+    if (isRedacted(shape)) return hasTypeTag(json, "undefined") ? [] : whole
     if (shape.t === "coded") {
       // A transformation may put a secret anywhere, for example into a string of JSON.
       const isLost = this.hasSecret(shape.type) && !this.hasSecret(shape.encoded)
@@ -149,7 +149,7 @@ export const finder = (shapes: ReadonlyArray<Shape>): ((json: Json) => ReadonlyA
 /** Whether a value of this shape may have a secret in the field at `path`. The empty path is the whole value. */
 export const hasSecretAt = (shape: Shape, path: Path): boolean => new Finder([shape]).hasSecretAt(shape, path)
 
-const mapParts = (json: Json, f: (part: Json, step: string) => Json): Json =>
+const mapChildren = (json: Json, f: (part: Json, step: string) => Json): Json =>
   Array.isArray(json)
     ? json.map((part, i) => f(part, String(i)))
     : isRecord(json)
@@ -161,7 +161,7 @@ const hide = (json: Json, paths: ReadonlyArray<Path>): Json => {
   if (paths.length === 0) return json
   if (paths.some((path) => path.length === 0)) return mask
   const byStep = Map.groupBy(paths, ([step]) => step)
-  return mapParts(json, (part, step) => hide(part, byStep.get(step)?.map((path) => path.slice(1)) ?? []))
+  return mapChildren(json, (part, step) => hide(part, byStep.get(step)?.map((path) => path.slice(1)) ?? []))
 }
 
 const labelName = "secrets"
@@ -171,27 +171,27 @@ const labelName = "secrets"
  * JSON that happens to look like a label is wrapped, too, so that `unlabelled` returns it unchanged.
  */
 export const labelled = (json: Json, paths: ReadonlyArray<Path>): Json =>
-  paths.length === 0 && !isMarked(json, labelName) ? json : { $weft: labelName, paths, value: json }
+  paths.length === 0 && !hasTypeTag(json, labelName) ? json : { $weft: labelName, paths, value: json }
 
-export const unlabelled = (json: Json): Json => (isMarked(json, labelName) ? json.value : json)
+export const unlabelled = (json: Json): Json => (hasTypeTag(json, labelName) ? json.value : json)
 
 const isPaths = (json: unknown): json is ReadonlyArray<Path> => Array.isArray(json) && json.every(Array.isArray)
 
-/** Undoes the escapes that `JsonCodec` adds to marks within a value of `Schema.Json`. */
-const unescaped = (json: Json): Json => mapParts(isMarked(json, "literal") ? json.value : json, unescaped)
+/** Undoes the escapes that `JsonCodec` adds to type tags within a value of `Schema.Json`. */
+const unescaped = (json: Json): Json => mapChildren(hasTypeTag(json, "literal") ? json.value : json, unescaped)
 
 const hasLabel = (json: Json): boolean => {
   if (typeof json !== "object" || json === null) return false
   if (Array.isArray(json)) return json.some(hasLabel)
   for (const name in json) if (hasLabel((json as Record<string, Json>)[name]!)) return true
-  return isMarked(json, labelName)
+  return hasTypeTag(json, labelName)
 }
 
 /** Hides the secrets of all labelled parts of some JSON. It keeps their labels. */
 export const hideLabelled = (json: Json): Json => (hasLabel(json) ? copyHidingLabelled(json) : json)
 
 const copyHidingLabelled = (json: Json): Json => {
-  if (!isMarked(json, labelName)) return mapParts(json, copyHidingLabelled)
+  if (!hasTypeTag(json, labelName)) return mapChildren(json, copyHidingLabelled)
   const paths = json["paths"]
   // A user may have stored JSON that only looks like a label, so `paths` must be checked.
   return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(unescaped(json.value), paths) } : json

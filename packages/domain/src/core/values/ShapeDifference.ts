@@ -19,7 +19,7 @@ import {
   withVersion
 } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
-import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
+import { mayGetTypeTag, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
 /**
@@ -256,7 +256,7 @@ class Comparison {
     const membersOf = (union: Shape) => (this.isJson ? withoutRepeats(layouts.members(union)) : layouts.members(union))
     const [old, next] = [membersOf(oldUnion), membersOf(nextUnion)]
     const successors = this.successors(old, next)
-    const keepsMarks = !this.isJson || equal(oldUnion, nextUnion)
+    const keepsTypeTags = !this.isJson || equal(oldUnion, nextUnion)
     old.forEach((member, i) => {
       const successor = successors[i]
       if (successor === undefined) return this.report(path, `${describe(member)} is gone from the union`)
@@ -271,13 +271,13 @@ class Comparison {
         return each !== successor && this.mayTake(each, member, wasBefore, position)
       })
       if (rival !== undefined) this.report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
-      if (keepsMarks) return
-      // In JSON, two members may look alike. `JsonCodec` then wraps one of them in a *mark*, an object that tells them
-      // apart. A new or moved member can change which of the two gets the mark.
+      if (keepsTypeTags) return
+      // In JSON, two members may look alike. `JsonCodec` then gives one of them a type tag. A new or moved member can
+      // change which of the two gets it.
       const twin = next.find((each, at) => {
         const before = successors.indexOf(each)
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
-        return each !== successor && !isInPlace && mayGetMark(layouts, member, each, old)
+        return each !== successor && !isInPlace && mayGetTypeTag(layouts, member, each, old)
       })
       if (twin !== undefined) this.report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
     })

@@ -1,9 +1,9 @@
 /**
  * Tells whether a change of a union may change the JSON of its old members.
  *
- * If the JSON of two members could look alike, `JsonCodec.ts` adds a *mark* that says which one is meant. So a new
- * member can give an old one a mark, which another release does not expect. This file predicts that from shapes alone.
- * If in doubt, it answers that a mark is possible.
+ * If the JSON of two members could look alike, `JsonCodec.ts` gives one of them a type tag. So a new member can give an
+ * old one a type tag, which another release does not expect. This file predicts that from shapes alone. If in doubt, it
+ * answers that a type tag is possible.
  */
 import type { Shape } from "./Shape.ts"
 import { kindOf, type Layouts } from "./ShapeLayout.ts"
@@ -17,23 +17,25 @@ const jsonTypeOf = (stored: Shape): string => {
   return stored.t === "declared" && kind !== "json" ? "struct" : kind
 }
 
-/** Whether the values of a member are their own JSON, which never has a mark. */
+/** Whether the values of a member are their own JSON, which never has a type tag. */
 const isNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
 
 /** NaN and the infinities are written as strings. */
 const mayBeNaN = (stored: Shape): boolean =>
   stored.t === "leaf" && stored.kind === "Number" && !stored.checks?.some((check) => /\/is(Int|Finite)$/.test(check))
 
-/** Nested unions may repeat a member such as `null`. Only the first one gets values, and the others change no mark. */
+/**
+ * Nested unions may repeat a member such as `null`. Only the first one gets values, and the others change no type tag.
+ */
 export const withoutRepeats = (members: ReadonlyArray<Shape>): ReadonlyArray<Shape> => {
   const keyOf = (member: Shape) =>
     isNative(member) || kindOf(member) === "Undefined" ? JSON.stringify(member) : member
   return [...new Map(members.map((member) => [keyOf(member), member])).values()]
 }
 
-/** Whether `member` may get a mark because `other` joins the union of `members`, or moves in it. */
-export const mayGetMark = (layouts: Layouts, member: Shape, other: Shape, members: ReadonlyArray<Shape>): boolean => {
-  // One more string causes no mark that the first one has not caused.
+/** Whether `member` may get a type tag because `other` joins the union of `members`, or moves in it. */
+export const mayGetTypeTag = (layouts: Layouts, member: Shape, other: Shape, members: ReadonlyArray<Shape>): boolean => {
+  // One more string causes no type tag that the first one has not caused.
   if (isNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
   const looksLike = (own: Shape, theirs: Shape): boolean => {
     const [type, otherType] = [jsonTypeOf(own), jsonTypeOf(theirs)]

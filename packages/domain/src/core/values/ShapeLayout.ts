@@ -98,14 +98,14 @@ export class Layouts {
   /** How the elements of an array are written. `isInRow`: the array is a field of a struct in an array. */
   elementLayout(array: ShapeOf<"array">, isInRow: boolean): ElementLayout {
     const [rest, ...tail] = array.rest
-    if (rest === undefined || tail.length > 0 || this.hasSelector(rest)) return "slots"
+    if (rest === undefined || tail.length > 0 || this.hasSelector(rest)) return "one by one"
     const [element] = this.stored(rest)
     if (element?.t === "struct" && (array.elements.length === 0 || array.isUniform === true)) {
       return Object.keys(element.fields).length > maxRowFields ? "wide rows" : "rows"
     }
-    if (element?.t !== "leaf" || array.elements.length > 0) return "slots"
-    if (kindOf(element) === "Number") return numberLayout(element) === "number" ? "numbers" : "slots"
-    return isInRow && kindOf(element) === "String" ? "shared strings" : "slots"
+    if (element?.t !== "leaf" || array.elements.length > 0) return "one by one"
+    if (kindOf(element) === "Number") return numberLayout(element) === "number" ? "numbers" : "one by one"
+    return isInRow && kindOf(element) === "String" ? "shared strings" : "one by one"
   }
 
   /** Whether the Schema of the stored member `first` may accept a value of the stored member `other`. */
@@ -146,13 +146,13 @@ export class Layouts {
 }
 
 /**
- * - `slots`: each element is written by itself.
+ * - `one by one`: each element is written by itself.
  * - `numbers`: all numbers of the array share one encoding.
  * - `shared strings`: a repeated string refers to its first occurrence.
  * - `rows`: structs that share their lists of fields.
  * - `wide rows`: structs with more than `maxRowFields` fields.
  */
-export type ElementLayout = "slots" | "numbers" | "shared strings" | "rows" | "wide rows"
+export type ElementLayout = "one by one" | "numbers" | "shared strings" | "rows" | "wide rows"
 
 /**
  * The Schema of a struct can accept an `Option` or a `Date` like any other object, if it asks only for fields that such

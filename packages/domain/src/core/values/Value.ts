@@ -22,7 +22,7 @@ export interface LateEncoder {
 export const maxLateBytes = 0x7fff
 
 /** In `header`: the value has an expiry time or other metadata (`ValueMetadata.ts`). */
-const metadataMark = -1
+const headerWithMetadata = -1
 
 /** One stored value. Immutable, except for its cached decoded form. */
 export class Value {
@@ -30,7 +30,7 @@ export class Value {
   /**
    * Packs several things into one number, because each further field would make every value larger:
    * - If the value was made without bytes: the schema number, plus 65,536 times the size if the value is an object.
-   * - If it was made from bytes: `metadataMark` once `cache` has been told that they have metadata.
+   * - If it was made from bytes: `headerWithMetadata` once `cache` has been told that they have metadata.
    */
   declare private header: number
   /** The codec that made `decoded`, or `undefined` if nothing is cached. Compare it by identity. */
@@ -54,7 +54,7 @@ export class Value {
   cache(codec: object, decoded: unknown, hasMetadata: boolean): void {
     this.codec = codec
     this.decoded = decoded
-    if (hasMetadata) this.header = metadataMark
+    if (hasMetadata) this.header = headerWithMetadata
   }
 
   /**
@@ -62,7 +62,7 @@ export class Value {
    * CPU's cache.
    */
   get mayHaveMetadata(): boolean {
-    return this.codec === undefined || this.header === metadataMark
+    return this.codec === undefined || this.header === headerWithMetadata
   }
 
   /** The codec byte, the schema number (2 bytes, big endian) and the codec's own bytes. */

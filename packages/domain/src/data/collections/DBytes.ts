@@ -26,8 +26,8 @@ import { checkFeatures } from "./base/features.ts"
 import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
 import { clearItems } from "./base/Items.ts"
 
-/** A part of the bytes: from the offset `from` (default: 0) to before `until` (default: the end). */
-export interface Part {
+/** A range of the bytes: from the offset `from` (default: 0) to before `until` (default: the end). */
+export interface Range {
   readonly from?: number | undefined
   readonly until?: number | undefined
 }
@@ -55,7 +55,7 @@ export interface DBytes<out R = Store> {
    * - Conflicts: writers of these blocks, and writers that change the length.
    * - Cost: 1 read, 1 range of the blocks.
    */
-  readonly read: (part?: Part) => Effect.Effect<Uint8Array, StoreError, R>
+  readonly read: (range?: Range) => Effect.Effect<Uint8Array, StoreError, R>
   /**
    * Replaces bytes from `offset` on. Writing beyond the end makes the sequence longer. What is between becomes zeros.
    *
@@ -122,7 +122,7 @@ class Impl implements DBytes<any> {
     return this.#base.checkedOperation("size", (tx) => tx.counter(this.#lengthKey))
   }
 
-  readonly read = ({ from = 0, until }: Part = {}) =>
+  readonly read = ({ from = 0, until }: Range = {}) =>
     this.#base.checkedOperation("read", (tx) => {
       const start = wholeNumber("An offset", from)
       const end = Math.min(

@@ -416,14 +416,14 @@ class Impl<A> implements DList<A, any> {
     }
     const isEqual = Schema.toEquivalence(this.#schema)
     for (let left = limit!, count = start === base.items ? firstPageItems : left; left > 0;) {
-      const part = tx.range({ start, end, limit: count })
-      const read = base.values.convertAll(part, (item) => base.values.decodeOrError(tx, item.value, item.key))
+      const page = tx.range({ start, end, limit: count })
+      const read = base.values.convertAll(page, (item) => base.values.decodeOrError(tx, item.value, item.key))
       for (const [i, item] of read.entries())
-        yield { key: part[i]!.key, isEqual: isEqual(Result.getOrThrow(item), value) }
-      if (part.length < count) return
-      start = successor(part.at(-1)!.key)
+        yield { key: page[i]!.key, isEqual: isEqual(Result.getOrThrow(item), value) }
+      if (page.length < count) return
+      start = successor(page.at(-1)!.key)
       left -= count
-      count = Math.min(left, nextPageLength(tx, part))
+      count = Math.min(left, nextPageLength(tx, page))
     }
   }
 

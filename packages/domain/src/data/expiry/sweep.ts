@@ -11,7 +11,7 @@ import { Collection, type Hooks } from "../collections/base/Collection.ts"
 import * as Items from "../collections/base/Items.ts"
 import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
 import { evictCounters } from "../collections/counters/evictCounters.ts"
-import { rangeWithin } from "../collections/map/IndexRecords.ts"
+import { rangeWithin } from "../collections/map/IndexRegistry.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
@@ -25,7 +25,7 @@ import { shared } from "../../core/SystemKeys.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { sweepJobs } from "../../work/jobs/stored/states/retention.ts"
 import { KeyOf } from "../schema/Key.ts"
-import { type Description, readStored } from "../schema/SchemaRecords.ts"
+import { type Description, readStored } from "../schema/SchemaCells.ts"
 import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { continuePass } from "./pass.ts"
@@ -58,7 +58,7 @@ const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, na
   const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
   // A removal decodes no key, so any Schema will do.
   const mapIndexes = new MapIndexes(base, new KeyOf(Schema.String, name))
-  const generations = mapIndexes.records.list(tx)
+  const generations = mapIndexes.registry.list(tx)
   if (generations.length === 0) return Items.evictSome(base, tx, limit)
   const next = continuePass(tx, base, limit, {
     // The pass finds the expired entries by going through their expiry cells.
@@ -137,10 +137,10 @@ const byKind = new Map<string, Sweep>([
 
 /** The name may belong to another kind of collection by now, so the kind is read in the same transaction. */
 const sweepCollection = (tx: TxView, name: string, limit: number): number | undefined => {
-  const { history, records } = readStored(tx, name)
-  const record = records.findLast(({ number }) => !history.dropped.includes(number))
-  if (record === undefined || history.isDropping) return undefined
-  const { kind } = JSON.parse(record.text) as Description
+  const { history, registered } = readStored(tx, name)
+  const schema = registered.findLast(({ number }) => !history.dropped.includes(number))
+  if (schema === undefined || history.isDropping) return undefined
+  const { kind } = JSON.parse(schema.text) as Description
   const ofKind = byKind.get(kind)
   // A newer version of Weft may know the kind.
   return ofKind === undefined ? tx.nowMillis() + laterMillis : ofKind(tx, new Collection({ name, kind }), limit)

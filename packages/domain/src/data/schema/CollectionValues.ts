@@ -98,8 +98,8 @@ export class CollectionValues<A> {
    */
   registerCollection(tx: TxView): void {
     if (this.registration.schemasIn(tx.store).number !== undefined) return
-    const { history, records } = this.registration.readStored(tx)
-    if (records.every(({ number }) => history.dropped.includes(number))) this.registerSchema(tx)
+    const { history, registered } = this.registration.readStored(tx)
+    if (registered.every(({ number }) => history.dropped.includes(number))) this.registerSchema(tx)
   }
 
   /** Returns how this process reads the values of a schema number, or `undefined` if its own codec reads them. */

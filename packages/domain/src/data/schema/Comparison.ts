@@ -8,8 +8,8 @@
  * - A stored schema is *retired* once `migrate` has left no value of it. It is *in use* if it is neither retired nor
  *   dropped.
  * - One shape *fits* another if all its values read the same under the other. The other is then the same or *wider*.
- * - Each migration draws a *line* between the shapes before it and those after it (`ShapeOrder.ts`). The store
- *   *records* migrations, so that it still knows their lines after they have left the code.
+ * - Each migration draws a *line* between the shapes before it and those after it (`ShapeOrder.ts`). The store records
+ *   migrations, so that it still knows their lines after they have left the code.
  * - A *migration back* converts the values of a later release (`Migration.ts`).
  *
  * For each stored schema, the first rule that applies wins:
@@ -32,7 +32,7 @@ import { type Shape, versionOf } from "../../core/values/Shape.ts"
 import { describe, differences } from "../../core/values/ShapeDifference.ts"
 import type { PreparedMigration } from "./Migration.ts"
 import { newerReader, type ValueReader } from "./newerValues.ts"
-import type { Description, FencedSchema, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
+import type { Description, FencedSchema, RegisteredSchema, StoredSchemas } from "./SchemaCells.ts"
 
 /** How an application reads the values of a schema that its own codec can't read as they are. */
 export type Reading =
@@ -68,16 +68,16 @@ export interface Verdict {
   /** Why single values may fail. */
   readonly warning?: string | undefined
   /**
-   * Set instead of `mismatch` if the values of a part (see `Declared.part`) lack a migration. For example, an old
-   * result of one job must not stop the whole job queue. So only the reads of these values fail, and `Migrations.check`
-   * reports this error while there are any.
+   * Set instead of `mismatch` if the values of a sub-schema lack a migration. For example, an old result of one job
+   * must not stop the whole job queue. So only the reads of these values fail, and `Migrations.check` reports this
+   * error while there are any.
    */
   readonly lacksMigration?: StoreError | undefined
 }
 
 /** A stored schema that `migrate` retires if no value needs it (`migrate/retire.ts`). */
 export interface Retirable {
-  readonly record: SchemaRecord
+  readonly schema: RegisteredSchema
   /** Whether the application can't use the collection until then. */
   readonly isBlocking: boolean
   /**
@@ -99,11 +99,8 @@ export interface UnusedMigration {
 /** A collection as an application declares it. */
 export interface Declared {
   readonly name: string
-  /**
-   * Set if this is a *part* of the collection: a further Schema in it, such as that of the results of a job queue
-   * (`ValuePlaces`). It is the name of the option that has this Schema.
-   */
-  readonly part?: string | undefined
+  /** For a sub-schema, the name of the option that declares it, such as `result` of a job queue. */
+  readonly subSchema?: string | undefined
   readonly description: Description
   /** The description as JSON. */
   readonly text: string
@@ -127,34 +124,34 @@ const howToDrop = (name: string): string =>
 export const withoutValues = (name: string): string =>
   `If it is empty, Migrations.migrate gives it this Schema. ${howToDrop(name)}`
 
-/** Names a collection, or a part of it, at the start of a message. */
-export const labelOf = ({ name, part }: Pick<Declared, "name" | "part">): string =>
-  `${part === undefined ? "Collection" : `The \`${part}\` of`} ${JSON.stringify(name)}`
+/** Names a collection, or a sub-schema of it, at the start of a message. */
+export const labelOf = ({ name, subSchema }: Pick<Declared, "name" | "subSchema">): string =>
+  `${subSchema === undefined ? "Collection" : `The \`${subSchema}\` of`} ${JSON.stringify(name)}`
 
 const hasMigrationElsewhere =
   "value: another process has a migration for these values. If its release was rolled back, run Migrations.migrate with the running one. If that is not enough, give your new fields other names than that release did"
 
-const descriptions = new WeakMap<SchemaRecord, Description>()
+const descriptions = new WeakMap<RegisteredSchema, Description>()
 
 /**
  * Parses the description of a stored schema. Returns the same object each time, because `ShapeOrder.fits` caches its
  * results by the identity of shapes.
  */
-const descriptionOf = (record: SchemaRecord): Description => {
-  if (!descriptions.has(record)) descriptions.set(record, JSON.parse(record.text) as Description)
-  return descriptions.get(record)!
+const descriptionOf = (schema: RegisteredSchema): Description => {
+  if (!descriptions.has(schema)) descriptions.set(schema, JSON.parse(schema.text) as Description)
+  return descriptions.get(schema)!
 }
 
 export class Comparison {
-  /** The stored record of the application's own schema, if there is one. That schema may be retired or dropped. */
-  readonly own: SchemaRecord | undefined
+  /** The application's own schema, if it is registered. It may be retired or dropped. */
+  readonly own: RegisteredSchema | undefined
   readonly stored: StoredSchemas
   private readonly declared: Declared
   private readonly label: string
   /** The stored schemas, without those that were dropped with an earlier collection of this name. */
-  private readonly records: ReadonlyArray<SchemaRecord>
+  private readonly registered: ReadonlyArray<RegisteredSchema>
   /**
-   * The number of the application's own schema. `Infinity` if it is not among `records`, so that it counts as the
+   * The number of the application's own schema. `Infinity` if it is not among `registered`, so that it counts as the
    * newest.
    */
   private readonly ownNumber: number
@@ -165,9 +162,9 @@ export class Comparison {
     this.declared = declared
     this.label = labelOf(declared)
     this.stored = stored
-    this.own = stored.records.find(({ text }) => text === declared.text)
-    this.records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
-    this.ownNumber = this.records.find((record) => record === this.own)?.number ?? Number.POSITIVE_INFINITY
+    this.own = stored.registered.find(({ text }) => text === declared.text)
+    this.registered = stored.registered.filter(({ number }) => !stored.history.dropped.includes(number))
+    this.ownNumber = this.registered.find((schema) => schema === this.own)?.number ?? Number.POSITIVE_INFINITY
   }
 
   /** The migrations that the store has recorded. */
@@ -187,22 +184,22 @@ export class Comparison {
 
   /** The schemas of values that are neither dropped nor retired. */
   private get inUse(): ReadonlyArray<ShapeOrder.Numbered> {
-    return this.records
+    return this.registered
       .filter((each) => !this.stored.history.retired.includes(each.number) && descriptionOf(each).value !== undefined)
       .map(({ number }) => this.numbered(number))
   }
 
   private numbered(number: number): ShapeOrder.Numbered {
-    return { shape: descriptionOf(this.stored.records.find((each) => each.number === number)!).value!, number }
+    return { shape: descriptionOf(this.stored.registered.find((each) => each.number === number)!).value!, number }
   }
 
   /** Returns a shape with the number of its schema, or with `otherwise` if the store has none. */
   private withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): ShapeOrder.Numbered {
-    const record = this.records.find((each) => {
+    const schema = this.registered.find((each) => {
       const { value } = descriptionOf(each)
       return value !== undefined && ShapeOrder.isSame(value, shape)
     })
-    return { shape, number: record?.number ?? otherwise }
+    return { shape, number: schema?.number ?? otherwise }
   }
 
   private get linesOfStore(): ReadonlyArray<ShapeOrder.Line> {
@@ -219,12 +216,12 @@ export class Comparison {
    * Returns the migrations that the store must record before the application reads, as their `from` shapes. These are
    * the ones that the store does not know yet, provided that one of them converts stored values.
    *
-   * `isInvisible` says that those stored values also fit the application's Schema. Without the record, a later release
-   * would then have no way to notice that they need a migration.
+   * `isInvisible` says that those stored values also fit the application's Schema. Unless the migration is recorded, a
+   * later release then has no way to notice that they need a migration.
    *
-   * Nothing is returned if the application's Schema equals one that is in use. The record would then also apply to the
-   * values and the processes of that schema. A release that only reads must not stop these, so its migrations are
-   * recorded only by its first write.
+   * Nothing is returned if the application's Schema equals one that is in use. A recorded migration would then also
+   * apply to the values and the processes of that schema. A release that only reads must not stop these, so its
+   * migrations are recorded only by its first write.
    */
   unrecorded(verdicts: ReadonlyArray<Verdict>): {
     readonly shapes: ReadonlyArray<Shape>
@@ -245,9 +242,9 @@ export class Comparison {
   }
 
   /**
-   * If `migrate` has forbidden writes under the application's Schema, returns the store's record of that. A Schema that
-   * has never been written under has no number by which a record could name it. It counts as forbidden if it lies
-   * before a migration that `migrate` has finished.
+   * If `migrate` has forbidden writes under the application's Schema, returns that ban. A Schema that has never been
+   * written under has no number by which a ban could name it. It counts as forbidden if it lies before a migration that
+   * `migrate` has finished.
    */
   get fence(): FencedSchema | undefined {
     const own = { shape: this.declared.description.value!, number: this.ownNumber }
@@ -316,12 +313,12 @@ export class Comparison {
   }
 
   /** Decides how the application reads the values of one stored schema, or why it can't. */
-  verdictOn(record: SchemaRecord): Verdict {
-    const { number } = record
-    if (record === this.own) return { number, reading: undefined }
-    if (!this.records.includes(record)) return { number, reading: this.readingOfDropped(record) }
+  verdictOn(schema: RegisteredSchema): Verdict {
+    const { number } = schema
+    if (schema === this.own) return { number, reading: undefined }
+    if (!this.registered.includes(schema)) return { number, reading: this.readingOfDropped(schema) }
     const own = this.declared.description
-    const stored = descriptionOf(record)
+    const stored = descriptionOf(schema)
     if (stored.format !== 1 || stored.kind !== own.kind) {
       return this.fatal(
         number,
@@ -346,12 +343,12 @@ export class Comparison {
    * Returns how to read the values of a dropped schema. Such values exist only if a take from a queue was interrupted,
    * and has put its items back after the drop. They are read if they fit or have a migration, and refused otherwise.
    */
-  private readingOfDropped(record: SchemaRecord): Reading | undefined {
-    const { key, kind, value } = descriptionOf(record)
+  private readingOfDropped(schema: RegisteredSchema): Reading | undefined {
+    const { key, kind, value } = descriptionOf(schema)
     const own = this.declared.description
     if (kind !== own.kind || incompatibilities(key, own.key, "key").length > 0) return droppedReading
     if (value === undefined) return undefined
-    const { reading } = this.onValues(record.number, descriptionOf(record))
+    const { reading } = this.onValues(schema.number, descriptionOf(schema))
     return reading === undefined || reading.how === "migrate" ? reading : droppedReading
   }
 
@@ -389,7 +386,7 @@ export class Comparison {
       return { ...this.needsMigration(stored, why), isRetirable: true }
     }
     const { isComplete, read } = newerReader(stored, own.shape, (key) =>
-      newerValue(key, number, why, this.declared.part)
+      newerValue(key, number, why, this.declared.subSchema)
     )
     const verdict = this.newer(number, why)
     if (read === undefined) return verdict
@@ -419,7 +416,7 @@ export class Comparison {
 
   /** The annotation that makes the application's Schema differ from all that the collection has had. */
   get newVersion(): string {
-    const shapes = [this.declared.description, ...this.records.map(descriptionOf)].flatMap(({ value }) => value ?? [])
+    const shapes = [this.declared.description, ...this.registered.map(descriptionOf)].flatMap(({ value }) => value ?? [])
     const version = Math.max(1, ...[...shapes, ...this.lines.map(({ from }) => from)].map(versionOf)) + 1
     return `\`.annotate({ storedVersion: ${version} })\``
   }
@@ -444,10 +441,10 @@ export class Comparison {
 
   /** The schemas in use whose values the application neither converts nor reads as they are. */
   get retirable(): ReadonlyArray<Retirable> {
-    return this.records.flatMap((record) => {
-      const { isRetirable, mismatch } = this.verdictOn(record)
-      if (isRetirable !== true || this.stored.history.retired.includes(record.number)) return []
-      return [{ record, isBlocking: mismatch !== undefined, reading: this.sharedReading(record) }]
+    return this.registered.flatMap((schema) => {
+      const { isRetirable, mismatch } = this.verdictOn(schema)
+      if (isRetirable !== true || this.stored.history.retired.includes(schema.number)) return []
+      return [{ schema, isBlocking: mismatch !== undefined, reading: this.sharedReading(schema) }]
     })
   }
 
@@ -456,7 +453,7 @@ export class Comparison {
    * `undefined` unless both schemas are widenings of one common schema, with no migration on the way. Only then do
    * equal bytes mean the same under both.
    */
-  private sharedReading({ number }: SchemaRecord): Reading | undefined {
+  private sharedReading({ number }: RegisteredSchema): Reading | undefined {
     const stored = this.numbered(number)
     const own = { shape: this.declared.description.value!, number: this.ownNumber }
     const hasGrown = (from: ShapeOrder.Numbered, to: ShapeOrder.Numbered) =>
@@ -464,7 +461,7 @@ export class Comparison {
       this.lines.every((line) => ShapeOrder.isPast(from, line) === ShapeOrder.isPast(to, line))
     if (![own, ...this.inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
     const why = differences(stored.shape, own.shape)
-    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.declared.part))
+    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.declared.subSchema))
     return read && { how: "newer", read }
   }
 
@@ -478,7 +475,7 @@ export class Comparison {
     const inUse = this.inUse
     const running = inUse.at(-1)
     if (shape === undefined || running === undefined || ShapeOrder.isSame(running.shape, shape)) return undefined
-    const { reading } = this.verdictOn(this.records.find(({ number }) => number === running.number)!)
+    const { reading } = this.verdictOn(this.registered.find(({ number }) => number === running.number)!)
     if (inUse.some((each) => ShapeOrder.isSame(each.shape, shape))) return undefined
     const start = `${this.label} gets a new Schema. The running release (schema number ${running.number}) will`
     if (reading?.how === "migrate") {
@@ -497,7 +494,7 @@ export class Comparison {
       how: "refuse",
       isNewer: true,
       shape: this.numbered(number).shape,
-      error: (key) => newerValue(key, number, why, this.declared.part)
+      error: (key) => newerValue(key, number, why, this.declared.subSchema)
     }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const warning = `${this.label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
@@ -508,7 +505,7 @@ export class Comparison {
   private needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
     const details = this.forward.map((each) => this.unmatched(stored, each)).join("")
-    if (this.declared.part !== undefined) return this.partNeedsMigration(number, listOf(why) + details)
+    if (this.declared.subSchema !== undefined) return this.subSchemaNeedsMigration(number, listOf(why) + details)
     const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const advice =
@@ -518,13 +515,13 @@ export class Comparison {
     const message = `${this.incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
-    const dependsOnValues = this.records.some((each) => each.number > number && this.canRead(each))
+    const dependsOnValues = this.registered.some((each) => each.number > number && this.canRead(each))
     return { number, reading, mismatch: mismatchOf(this.declared.name, message), dependsOnValues }
   }
 
-  private partNeedsMigration(number: number, why: string): Verdict {
-    const { name, part } = this.declared
-    const message = `${this.label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${part}Migrations\`, or make the change compatible`
+  private subSchemaNeedsMigration(number: number, why: string): Verdict {
+    const { name, subSchema } = this.declared
+    const message = `${this.label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${subSchema}Migrations\`, or make the change compatible`
     const error = (key: Key) => undecodable(message, { key: format(key) })
     const isRetired = this.stored.history.retired.includes(number)
     const lacksMigration = isRetired ? undefined : mismatchOf(name, message)
@@ -532,10 +529,10 @@ export class Comparison {
   }
 
   /** Whether the values of a schema fit the application's own, or one of its migrations. */
-  private canRead(record: SchemaRecord): boolean {
-    const shape = descriptionOf(record).value
+  private canRead(schema: RegisteredSchema): boolean {
+    const shape = descriptionOf(schema).value
     if (shape === undefined) return false
-    const { number } = record
+    const { number } = schema
     return ShapeOrder.fits(shape, this.declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
   }
 
@@ -554,9 +551,9 @@ export class Comparison {
     if (migrations.length === 0) return []
     const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
     const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
-      const record = this.records.find((each) => each.number === number)
-      if (record === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
-      return [{ shape: descriptionOf(record).value!, number, reading }]
+      const schema = this.registered.find((each) => each.number === number)
+      if (schema === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
+      return [{ shape: descriptionOf(schema).value!, number, reading }]
     })
     const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
       (reading === undefined || reading.how === "newer") && !ShapeOrder.isSame(shape, description.value!)
@@ -574,7 +571,7 @@ export class Comparison {
 
   /** Whether the collection is stored as the kind that the application declares. */
   get isSameKind(): boolean {
-    return this.records
+    return this.registered
       .map(descriptionOf)
       .every(({ format, kind }) => format === 1 && kind === this.declared.description.kind)
   }
@@ -590,13 +587,13 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
   incompatibilities(own.key, stored.key, "key").length + incompatibilities(own.value, stored.value, "value").length ===
   0
 
-const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: string | undefined): StoreError =>
+const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, subSchema: string | undefined): StoreError =>
   undecodable(
     `The value of ${formatEntry(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
       "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
-      (part === undefined
+      (subSchema === undefined
         ? ". If that release is gone, you can also overwrite or remove the value"
-        : ` to \`${part}Migrations\``),
+        : ` to \`${subSchema}Migrations\``),
     { key: format(key), newerSchema: number }
   )
 

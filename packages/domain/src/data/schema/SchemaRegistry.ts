@@ -9,9 +9,8 @@
  * There is one thing that opening does write. It records the migrations that convert stored values, because a later
  * release must not read these values without them.
  *
- * Each handle has one `Registration`, which is also its `Opening`. A *part* of a collection is a further Schema in it,
- * such as that of the results of a job queue, and has a `Registration` of its own. A *fence* says whether this process
- * may still write after a `migrate` or a `drop` (`writeFences.ts`).
+ * Each handle has one `Registration`, which is also its `Opening`. Each sub-schema has a `Registration` of its own. A
+ * *fence* says whether this process may still write after a `migrate` or a `drop` (`writeFences.ts`).
  */
 import * as Effect from "effect/Effect"
 import { corrupt, limitExceeded, schemaMismatch, unavailable, undecodable } from "../../backend/errors.ts"
@@ -45,13 +44,13 @@ import {
 } from "./revision.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
-import * as Records from "./SchemaRecords.ts"
+import * as SchemaCells from "./SchemaCells.ts"
 import { cellsOf, hasValueOf, type ValuePlaces } from "./valueCells.ts"
 import { noteWrite, reopen, type WriteFence } from "../../stm/run/writeFences.ts"
 
 export { migration, type Migration } from "./Migration.ts"
 export type { ValueReader } from "./newerValues.ts"
-export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
+export { type Description, readSchemas, type RegisteredSchema, schemasPrefix } from "./SchemaCells.ts"
 
 /** What this process knows of a collection's schemas in one store. */
 export interface KnownSchemas {
@@ -81,10 +80,10 @@ export interface RegistrationOptions {
   readonly codec?: Codec<any> | undefined
   /** Whether the collection refuses to open until `migrate` has rewritten all values that need a migration. */
   readonly mustMigrateFirst?: boolean | undefined
-  /** Set if these are the schemas of a part of the collection: its name, and where its values are. */
-  readonly part?: (ValuePlaces & { readonly name: string }) | undefined
-  /** The parts of the collection. They open with it. */
-  readonly parts?: ReadonlyArray<Registration> | undefined
+  /** Set for a sub-schema: its name, and where its values are. */
+  readonly subSchema?: (ValuePlaces & { readonly name: string }) | undefined
+  /** The sub-schemas of the collection. They open with it. */
+  readonly subSchemas?: ReadonlyArray<Registration> | undefined
 }
 
 /** What a comparison with a store has found. */
@@ -93,7 +92,7 @@ export interface Findings {
   readonly schemas: KnownSchemas
   /** Why the application must not use the collection. */
   readonly mismatches: ReadonlyArray<StoreError>
-  /** Looks for values of a part that lack a migration, and returns an error for each of their schemas. */
+  /** Looks for values of a sub-schema that lack a migration, and returns an error for each of their schemas. */
   readonly lackingMigrations: Effect.Effect<ReadonlyArray<StoreError>, StoreError, any>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
@@ -129,10 +128,10 @@ interface Opened {
 /** The schemas of one collection. Reads them once per store. */
 export class Registration {
   readonly name: string
-  readonly part: string | undefined
+  readonly subSchema: string | undefined
   readonly places: ValuePlaces
   /** The collection's own schema. */
-  description: Records.Description
+  description: SchemaCells.Description
   /** The description as JSON. A stored schema is the collection's own if it has the same text. */
   text: string
   readonly migrations: ReadonlyArray<PreparedMigration>
@@ -145,7 +144,7 @@ export class Registration {
    * absent, it needs no round trip. So opening reads the key, too, which saves the first write one.
    */
   usuallyAbsent: Key | undefined = undefined
-  private readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
+  private readerOf: ((stored: SchemaCells.Description) => ValueReader) | undefined = undefined
   private readonly schemasByStore = new WeakMap<object, KnownSchemas>()
   private lastStore: object | undefined = undefined
   private lastSchemas: KnownSchemas | undefined = undefined
@@ -159,9 +158,9 @@ export class Registration {
     const { codec: currentCodec, key, kind, name } = options
     this.name = name
     this.options = options
-    this.part = options.part?.name
-    this.places = options.part ?? cellsOf(name)
-    this.historyKey = Records.historyKey(name, this.part)
+    this.subSchema = options.subSchema?.name
+    this.places = options.subSchema ?? cellsOf(name)
+    this.historyKey = SchemaCells.historyKey(name, this.subSchema)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
     this.migrations = (options.migrations ?? []).flatMap((migration) => {
@@ -187,15 +186,15 @@ export class Registration {
    */
   private openFor(purpose: Purpose): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const parts = purpose === "use" ? (this.options.parts ?? []) : []
-      const opened = Effect.forEach(parts, ({ open }) => open, { concurrency: "unbounded" })
-      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* parts.length === 0
+      const subSchemas = purpose === "use" ? (this.options.subSchemas ?? []) : []
+      const opened = Effect.forEach(subSchemas, ({ open }) => open, { concurrency: "unbounded" })
+      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* subSchemas.length === 0
         ? this.inspect(purpose)
         : Effect.zipWith(this.inspect(purpose), opened, (findings) => findings, { concurrent: true })
       if (mismatches.length > 0) return yield* mismatches[0]!
-      // If a part is fenced off, all writes to the collection are refused. Otherwise a worker whose results are fenced
-      // off would run each job in vain.
-      for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
+      // If a sub-schema is fenced off, all writes to the collection are refused. Otherwise a worker whose results are
+      // fenced off would run each job in vain.
+      for (const subSchema of subSchemas) schemas.fence.refusal ??= subSchema.fenceIn(store).refusal
       // A check normally leaves its result in the handle. But if the application already uses this handle, its
       // operations rely on a complete opening. So the collection is opened for use instead.
       if (purpose === "check" && this.usedIn(store) !== undefined) return yield* this.open
@@ -218,18 +217,18 @@ export class Registration {
   /**
    * Records in the store the migrations through which this process reads. That may fail, for example for a user who may
    * only read. The process then goes on, unless `isNeeded` is set. That flag says that the old values also fit the new
-   * Schema, so that only this record can tell a later release to migrate them.
+   * Schema, so that only the history can tell a later release to migrate them.
    */
   private recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
-    const record = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
+    const write = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
       const comparison = this.compare(tx)
-      const { history, records } = comparison.stored
-      const { shapes } = comparison.unrecorded(records.map((each) => this.verdictOn(comparison, each)))
+      const { history, registered } = comparison.stored
+      const { shapes } = comparison.unrecorded(registered.map((each) => this.verdictOn(comparison, each)))
       if (shapes.length === 0 || history.isDropping) return
-      const added = shapes.map((from) => ({ from, to: this.description.value!, after: records.at(-1)!.number }))
+      const added = shapes.map((from) => ({ from, to: this.description.value!, after: registered.at(-1)!.number }))
       this.writeHistory(tx, { ...history, readThrough: [...history.readThrough, ...added] })
     })
-    return Effect.catch(record, (error) => {
+    return Effect.catch(write, (error) => {
       if (!isNeeded) return Effect.void
       return Effect.fail(error.reason._tag === "Denied" ? cannotRecord(this.name) : error)
     })
@@ -258,7 +257,7 @@ export class Registration {
    * schemas (`Catalog.ts`), and the rebuilt Schema may differ from the original. `readerOf` then reads the values of
    * the other stored schemas. Without it, these are compared as usual.
    */
-  adopt(description: Records.Description, readerOf: ((stored: Records.Description) => ValueReader) | undefined): void {
+  adopt(description: SchemaCells.Description, readerOf: ((stored: SchemaCells.Description) => ValueReader) | undefined): void {
     this.description = description
     this.text = JSON.stringify(description)
     this.isAdopted = true
@@ -294,7 +293,7 @@ export class Registration {
     const compared = Operation.make(store, `${this.name}.open`, (tx): Opened => {
       const { usuallyAbsent } = this
       const key = revisionKey(this.name)
-      Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
+      SchemaCells.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
       // The result is not needed. The call lets `getUsuallyAbsent` remember that the key is absent.
       if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
       const comparison = this.compare(tx)
@@ -322,44 +321,44 @@ export class Registration {
    * collection that is the cell of schema number 1. After a drop it is the history, because an old schema may come into
    * use again.
    */
-  private firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
+  private firstSchema(tx: TxView, stored: SchemaCells.StoredSchemas): WriteFence["firstSchema"] {
     if (isFreed(stored)) return { key: this.historyKey, version: tx.versionOf(this.historyKey), isOwn: () => false }
-    if (stored.records.length > 0) return undefined
-    const isOwn = (value: Value) => hasSameContent(value, Records.jsonValue(this.text))
-    return { key: Records.recordKey(this.name, 1, this.part), version: 0, isOwn }
+    if (stored.registered.length > 0) return undefined
+    const isOwn = (value: Value) => hasSameContent(value, SchemaCells.jsonValue(this.text))
+    return { key: SchemaCells.schemaKey(this.name, 1, this.subSchema), version: 0, isOwn }
   }
 
   private compare(tx: TxView): Comparison {
     return new Comparison(this, this.readStored(tx))
   }
 
-  readStored(tx: TxView): Records.StoredSchemas {
-    return Records.readStored(tx, this.name, this.part)
+  readStored(tx: TxView): SchemaCells.StoredSchemas {
+    return SchemaCells.readStored(tx, this.name, this.subSchema)
   }
 
-  writeHistory(tx: TxView, history: Records.History): void {
-    Records.writeHistory(tx, this.name, history, this.part)
+  writeHistory(tx: TxView, history: SchemaCells.History): void {
+    SchemaCells.writeHistory(tx, this.name, history, this.subSchema)
   }
 
   /** Returns the stored schema that a value names by its tag (`ValuePlaces`). */
-  schemaWithTag(tx: TxView, tag: number): Records.SchemaRecord | undefined {
-    return this.readStored(tx).records.find((record) => this.places.tagOf(record) === tag)
+  schemaWithTag(tx: TxView, tag: number): SchemaCells.RegisteredSchema | undefined {
+    return this.readStored(tx).registered.find((schema) => this.places.tagOf(schema) === tag)
   }
 
   private hasValueOf({ stored }: Comparison, number: number): Effect.Effect<boolean, StoreError, any> {
     return hasValueOf(
       this.options.store,
       this.places,
-      stored.records.find((each) => each.number === number)!
+      stored.registered.find((each) => each.number === number)!
     )
   }
 
   private verdicts(comparison: Comparison, purpose: Purpose): ReadonlyArray<Verdict> {
     const retirable = purpose === "retire" ? comparison.retirable : []
-    return comparison.stored.records.map((record) => {
-      const verdict = this.verdictOn(comparison, record)
-      const found = retirable.find((each) => each.record === record)
-      return found === undefined ? verdict : { number: record.number, reading: found.reading ?? verdict.reading }
+    return comparison.stored.registered.map((schema) => {
+      const verdict = this.verdictOn(comparison, schema)
+      const found = retirable.find((each) => each.schema === schema)
+      return found === undefined ? verdict : { number: schema.number, reading: found.reading ?? verdict.reading }
     })
   }
 
@@ -374,11 +373,11 @@ export class Registration {
     return fence !== undefined && fence.isLifted !== true
   }
 
-  private verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
-    const { number } = record
-    const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
-    if (this.readerOf === undefined || !isOther) return comparison.verdictOn(record)
-    return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(record.text) as Records.Description) } }
+  private verdictOn(comparison: Comparison, schema: SchemaCells.RegisteredSchema): Verdict {
+    const { number } = schema
+    const isOther = schema !== comparison.own && !comparison.stored.history.dropped.includes(number)
+    if (this.readerOf === undefined || !isOther) return comparison.verdictOn(schema)
+    return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(schema.text) as SchemaCells.Description) } }
   }
 
   /**
@@ -490,7 +489,7 @@ export class Registration {
    * Returns the history as it must be once this process has written: with its migrations, and with its schema not
    * fenced off, retired or dropped. Returns the same object if nothing changes.
    */
-  private historyAfterWrite(history: Records.History, number: number): Records.History {
+  private historyAfterWrite(history: SchemaCells.History, number: number): SchemaCells.History {
     const added = this.migrations
       .filter(({ isBack }) => isBack !== true)
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
@@ -517,14 +516,14 @@ export class Registration {
     // This attempt has registered the schema before. But that operation may have been undone, so the cell is checked.
     if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
     const comparison = this.compare(tx)
-    const { history, records } = comparison.stored
+    const { history, registered } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name, history)
     // Another process may have registered its schema since this one opened the collection, so the schemas are compared
     // again. A mismatch that depends on values is ignored for a schema that the opening has accepted already.
     for (const { dependsOnValues, mismatch, number } of this.verdicts(comparison, schemas.purpose))
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
-    const { number } = own ?? (schemas.registered = this.addRecord(tx, records))
+    const { number } = own ?? (schemas.registered = this.addSchema(tx, registered))
     const next = this.historyAfterWrite(history, number)
     // After a drop the history is always written, because other processes watch it for the first schema
     // (`firstSchema`).
@@ -544,7 +543,7 @@ export class Registration {
   isKeptOut(tx: TxView): boolean {
     const comparison = this.compare(tx)
     if (this.isAdopted || comparison.stored.history.isDropping || !comparison.isSameKind) return false
-    const verdicts = comparison.stored.records.map((record) => this.verdictOn(comparison, record))
+    const verdicts = comparison.stored.registered.map((schema) => this.verdictOn(comparison, schema))
     const { fence } = comparison
     if (fence !== undefined && fence.isLifted !== true && !isSuccessor(comparison, verdicts, true)) return true
     return verdicts.some(({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true)
@@ -552,20 +551,20 @@ export class Registration {
 
   /** Marks all stored schemas as dropped, and registers this one. Returns the revision that begins. */
   replaceSchemas(tx: TxView): number {
-    const { records } = this.readStored(tx)
+    const { registered } = this.readStored(tx)
     const droppedIn = raiseRevision(tx, this.name)
-    const own = records.find(({ text }) => text === this.text)?.number
-    const dropped = records.map(({ number }) => number).filter((number) => number !== own)
-    if (own === undefined) this.addRecord(tx, records)
-    this.writeHistory(tx, { ...Records.noHistory, droppedIn, dropped })
+    const own = registered.find(({ text }) => text === this.text)?.number
+    const dropped = registered.map(({ number }) => number).filter((number) => number !== own)
+    if (own === undefined) this.addSchema(tx, registered)
+    this.writeHistory(tx, { ...SchemaCells.noHistory, droppedIn, dropped })
     return droppedIn
   }
 
-  private addRecord(tx: TxView, records: ReadonlyArray<Records.SchemaRecord>) {
-    const number = (records.at(-1)?.number ?? 0) + 1
+  private addSchema(tx: TxView, registered: ReadonlyArray<SchemaCells.RegisteredSchema>) {
+    const number = (registered.at(-1)?.number ?? 0) + 1
     if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
-    const key = Records.recordKey(this.name, number, this.part)
-    const value = Records.jsonValue(this.text)
+    const key = SchemaCells.schemaKey(this.name, number, this.subSchema)
+    const value = SchemaCells.jsonValue(this.text)
     tx.set(key, value)
     return { tx, key, value, number }
   }
@@ -574,11 +573,11 @@ export class Registration {
    * Whether the schema's cell and the history are committed. If they are only writes of this transaction, a failure
    * would remove them. The schema's number must not be cached then.
    */
-  private isCommitted(tx: TxView, recordKey: Key): boolean {
+  private isCommitted(tx: TxView, schemaKey: Key): boolean {
     // The result is not needed. If a pending commit of this process writes the history, `versionOf` waits for its
     // outcome.
     tx.versionOf(this.historyKey)
-    return tx.versionOf(recordKey) > 0 && !tx.determines(this.historyKey)
+    return tx.versionOf(schemaKey) > 0 && !tx.determines(this.historyKey)
   }
 
   // Reading ----------------------------------------------------------------------------------------------------------
@@ -592,8 +591,8 @@ export class Registration {
     if (epochOf(version) >= tx.epoch) return
     const number = schemaNumberOf(value.bytes)
     if (number === 0) return
-    const registered = tx.versionOf(Records.recordKey(this.name, number, this.part))
-    if (registered === 0 || registered > version) throw fromBeforeRestore(key)
+    const registeredIn = tx.versionOf(SchemaCells.schemaKey(this.name, number, this.subSchema))
+    if (registeredIn === 0 || registeredIn > version) throw fromBeforeRestore(key)
   }
 
   /**
@@ -603,17 +602,17 @@ export class Registration {
   reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
     if (schemas.readings.has(number)) return schemas.readings.get(number)
     const comparison = this.compare(tx)
-    const { history, records } = comparison.stored
-    const record = records.find((each) => each.number === number)
-    if (record === undefined) throw missingSchema(this.name, number)
+    const { history, registered } = comparison.stored
+    const schema = registered.find((each) => each.number === number)
+    if (schema === undefined) throw missingSchema(this.name, number)
     // This process's own schema has been dropped or retired since it was registered. Forgetting its number makes the
     // next write register it again.
     if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
-    const verdict = this.verdictOn(comparison, record)
+    const verdict = this.verdictOn(comparison, schema)
     const { mismatch, reading } = verdict
     if (mismatch !== undefined) throw mismatch
     // The reading is not cached if the schema is uncommitted or dropped, or if this attempt's snapshot is outdated.
-    if (tx.versionOf(record.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
+    if (tx.versionOf(schema.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
     // These values need a migration that the store has not recorded yet. Only an opening records it, so the transaction
     // opens the collection again.
     if (comparison.unrecorded([verdict]).isInvisible && this.options.mustMigrateFirst !== true)
@@ -630,8 +629,8 @@ export class Registration {
 const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version < (fence.cell?.version ?? 0)
 
 /** Whether a collection was dropped, and no new collection of that name has been written since. */
-const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
-  records.length > 0 && records.length === history.dropped.length
+const isFreed = ({ history, registered }: SchemaCells.StoredSchemas): boolean =>
+  registered.length > 0 && registered.length === history.dropped.length
 
 const beingDropped = (name: string, { isReset }: Records.History): StoreError => {
   const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
@@ -656,7 +655,7 @@ const fromBeforeRestore = (key: Key): StoreError =>
 const missingSchema = (name: string, number: number): StoreError =>
   corrupt(
     `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
-    { key: format(Records.recordKey(name, number)) }
+    { key: format(SchemaCells.schemaKey(name, number)) }
   )
 
 const tooManySchemas = (name: string, actual: number): StoreError =>

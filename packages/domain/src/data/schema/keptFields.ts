@@ -22,16 +22,16 @@ const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
 const codecs = new WeakMap<Codec<any>, Map<string | undefined, Codec<any>>>()
 
 /** Returns a synchronous codec for the struct of one field of a codec's values, or for the whole values. */
-const partOf = (codec: Codec<any>, field: string | undefined): Codec<any> => {
+const fieldCodecOf = (codec: Codec<any>, field: string | undefined): Codec<any> => {
   const known = codecs.get(codec) ?? new Map<string | undefined, Codec<any>>()
   if (known.has(field)) return known.get(field)!
   const only = (struct: SchemaAST.Objects) => {
     const propertySignatures = struct.propertySignatures.filter(({ name }) => String(name) === field)
     return Schema.make<Schema.Constraint>(copy(struct, { propertySignatures, checks: undefined }))
   }
-  const part = new Codec(field === undefined ? codec.schema : only(structOf(codec.schema.ast)), true)
-  codecs.set(codec, known.set(field, part))
-  return part
+  const made = new Codec(field === undefined ? codec.schema : only(structOf(codec.schema.ast)), true)
+  codecs.set(codec, known.set(field, made))
+  return made
 }
 
 /** Compares plain data and dates without encoding them. `false` proves nothing. */
@@ -56,7 +56,7 @@ export const isStoredAlike = (a: any, codecA: Codec<any>, b: any, codecB: Codec<
   if (isPlainlySame(left, right)) return true
   const formOf = (value: any, codec: Codec<any>) => {
     const input = field === undefined ? value : field in value ? { [field]: value[field] } : {}
-    return Result.getOrUndefined(Result.try(() => fromBytes(partOf(codec, field).encode(input, 0, "").bytes)))
+    return Result.getOrUndefined(Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "").bytes)))
   }
   const form = formOf(a, codecA)
   if (form !== undefined && form === formOf(b, codecB)) return true
@@ -104,6 +104,6 @@ export const readableFields = (codec: Codec<any>, other: Shape): ReadonlyArray<s
 /** Like `ifEnough`, for the fields that `own` shares with a value that was stored under another shape. */
 export const readKept = (own: Codec<any>, stored: Shape, value: Value, key: Key, use: (view: any) => unknown) => {
   const names = readableFields(own, stored)
-  const get = (name: string) => partOf(own, name).decode(new Value(value.bytes), key)[name]
+  const get = (name: string) => fieldCodecOf(own, name).decode(new Value(value.bytes), key)[name]
   return names.length === 0 ? undefined : ifEnough(names, get, use)
 }

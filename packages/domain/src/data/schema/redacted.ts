@@ -6,7 +6,7 @@ import type * as SchemaAST from "effect/SchemaAST"
 import * as Secrets from "../../core/values/Secrets.ts"
 import * as Shape from "../../core/values/Shape.ts"
 
-const partsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
+const childrenOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
   switch (ast._tag) {
     case "Objects":
       return [...ast.propertySignatures, ...ast.indexSignatures].map(({ type }) => type)
@@ -32,7 +32,7 @@ export const hasRedacted = (root: SchemaAST.AST): boolean => {
   for (const ast of nodes) {
     const representation = ast.annotations?.["representation"] as { readonly id?: string } | undefined
     if (representation?.id === "effect/schema/Redacted" || nodes.size > maxNodes) return true
-    for (const part of [...partsOf(ast), ...(ast.encoding ?? []).map(({ to }) => to)]) nodes.add(part)
+    for (const child of [...childrenOf(ast), ...(ast.encoding ?? []).map(({ to }) => to)]) nodes.add(child)
   }
   return false
 }

@@ -14,7 +14,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comparison.ts"
-import type { FencedSchema, History } from "./SchemaRecords.ts"
+import type { FencedSchema, History } from "./SchemaCells.ts"
 
 /** The first key of a collection. Each commit contains it, so it is as short as possible. */
 export const revisionKey = (name: string): Key => encodePart(name)

@@ -14,7 +14,7 @@ import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 import type { Item } from "../../stm/kernel/TxView.ts"
 import { revisionKey } from "./revision.ts"
-import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
+import { keysBelow, type RegisteredSchema } from "./SchemaCells.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024
@@ -26,15 +26,15 @@ export const keysOf = (name: string): KeySpan => ({
 })
 
 /**
- * Says where the values of one Schema are stored. Most are cells of their collection. A *part* of a collection is a second
- * Schema whose values lie within other cells, such as the results of a job queue.
+ * Says where the values of one Schema are stored. Most are cells of their collection. Those of a sub-schema lie within
+ * other cells, such as the results of a job queue.
  */
 export interface ValuePlaces {
   /** The ranges that may have values. */
   readonly spans: Effect.Effect<readonly [KeySpan, ...ReadonlyArray<KeySpan>], StoreError, any>
   /** Returns the tag that names the schema of a cell's value, or 0 if the cell has no value. */
   readonly tagIn: (item: Item) => number
-  readonly tagOf: (schema: SchemaRecord) => number
+  readonly tagOf: (schema: RegisteredSchema) => number
 }
 
 /** The places of values that are cells. Their tag is their schema number. */
@@ -62,7 +62,7 @@ export const readPage = (
 export const hasValueOf = Effect.fnUntraced(function* (
   store: StoreKey<any>,
   places: ValuePlaces,
-  schema: SchemaRecord
+  schema: RegisteredSchema
 ) {
   const tag = places.tagOf(schema)
   for (const { end, start: first } of yield* places.spans) {

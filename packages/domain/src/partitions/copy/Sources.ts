@@ -52,10 +52,10 @@ export const pagesOf = (stores: ReadonlyArray<StoreShape>, { kind, name }: Store
 /** The kinds that `byEntry` can split. */
 export const divisibleKinds = ["DMap", "DSet", "DCounterByKey", "DList", "DQueue", "DPriorityQueue"]
 
-/** Routes by a function of the entry. `part` says what the function gets, so that no value is decoded in vain. */
+/** Routes by a function of the entry. `argument` says what the function gets, so that no value is decoded in vain. */
 export const byEntry = (
   { base, key, kind }: Description,
-  part: "key" | "entry",
+  argument: "key" | "entry",
   keyOf: (entry: any) => PartitionKey,
   count: number
 ): Route => {
@@ -69,7 +69,7 @@ export const byEntry = (
           const value = () => base.values.decode(tx, line["value"], cell)
           if (keys === undefined) return { cell, entry: value() }
           const key = keys.decode(cell, base.items.length)
-          return { cell, entry: kind === "DMap" && part === "entry" ? [key, value()] : key }
+          return { cell, entry: kind === "DMap" && argument === "entry" ? [key, value()] : key }
         }),
       // The usual opening would also build the indexes that the source lacks.
       base.registration

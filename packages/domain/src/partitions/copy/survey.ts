@@ -5,7 +5,7 @@ import { keysWithin, type Line } from "../../admin/archive/Layout.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import { shared } from "../../core/SystemKeys.ts"
-import * as Records from "../../data/schema/SchemaRecords.ts"
+import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { keysOf } from "../../data/schema/valueCells.ts"
 import type { KeySpan } from "../../stm/store/scan.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
@@ -51,7 +51,7 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
 
 const collectionsOf = (store: StoreShape) =>
   runIn(store, (tx) =>
-    Records.readSchemas(tx, Records.schemasPrefix).map(({ name, text }): Stored => ({
+    SchemaCells.readSchemas(tx, SchemaCells.schemasPrefix).map(({ name, text }): Stored => ({
       name,
       kind: JSON.parse(text).kind
     }))

@@ -183,9 +183,9 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const outputsOf = (kind: OutputKind) =>
     makeOutputs<any>(options[kind], { name, store, kind, migrations: options[`${kind}Migrations`] })
   const outputs = { result: outputsOf("result"), error: outputsOf("error"), checkpoint: outputsOf("checkpoint") }
-  const parts = Object.values(outputs).flatMap((each) => each?.part ?? [])
+  const subSchemas = Object.values(outputs).flatMap((each) => each?.subSchema ?? [])
   const base: Collection<S["Type"]> = new Collection(
-    { name, kind: "DJobs", key: ids, value, store, migrations, parts },
+    { name, kind: "DJobs", key: ids, value, store, migrations, subSchemas },
     { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items), examiner: (tx) => jobExaminer(base, tx) }
   )
   const cells = new JobStates(name, options.onDead !== undefined)

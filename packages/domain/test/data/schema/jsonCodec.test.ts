@@ -73,7 +73,7 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["arrays", Union([Schema.Array(Big), Schema.Array(Text)]), [7n], ["7"]],
   ["classes without tags", Union([Cat, Dog]), new Cat({ name: "a" }), new Dog({ name: "a" })],
   ["an option or a record", Union([Schema.Option(Text), Schema.Record(Text, Text)]), Option.none(), { _tag: "None" }],
-  ["a record like a mark", Union([Schema.Record(Text, Text), Text, Big]), lookalike, 7n],
+  ["a record like a type tag", Union([Schema.Record(Text, Text), Text, Big]), lookalike, 7n],
   ["a union in an option", Schema.Option(Union([Text, Big])), Option.some("7"), Option.some(7n)],
   ["a secret or a string", Union([Schema.Redacted(Text), Text]), "a", Redacted.make("a")],
   ["a type of the user's own", IdSchema, new Id("7"), new Id(7n)],
@@ -124,7 +124,7 @@ it("returns the same values for generated Schemas and unions of them", { timeout
   }
 })
 
-it("marks only what is ambiguous", () => {
+it("tags only what is ambiguous", () => {
   const schema = Struct({
     born: Schema.NullOr(Schema.Date),
     nick: Schema.optional(Text),

@@ -369,11 +369,11 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       const older = DMap.make(name, options)
       const read = Tx.transact(Effect.all([keysOf(users.by.email.entries()), keysOf(users.totals.uses.entries())]))
       yield* users.set(1, { email: "ada" })
-      // Marks stay until a read needs to be rid of them.
+      // Stale flags stay until a read needs to be rid of them.
       const cells = Effect.zipWith(
         cellsOf(name),
         cellsOf(name, null, "stale"),
-        (all, marks) => all.length - marks.length
+        (all, flags) => all.length - flags.length
       )
       const length = yield* cells
       const later = Effect.all([TestClock.withLive(Effect.sleep(1)), TestClock.adjust(100)])

@@ -273,14 +273,14 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an index that no program declares any more keeps only marks of new entries that are removed",
+    name: "an index that no program declares any more keeps only stale flags of new entries that are removed",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-abandoned")
       yield* users.set(0, { email: "", tags: [] })
       const cells = Effect.zipWith(
         cellsOf("indexed-abandoned", null),
         cellsOf("indexed-abandoned", null, "stale"),
-        (all, marks) => all.length - marks.length
+        (all, flags) => all.length - flags.length
       )
       const before = yield* cells
       for (const key of [1, 2, 3]) {

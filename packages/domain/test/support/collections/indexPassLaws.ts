@@ -106,11 +106,11 @@ export const indexPassLaws: ReadonlyArray<Law> = [
         // Counts have the stale cells removed, and then read no entry any more.
         yield* DMap.dropUnusedIndexes(map)
         maps.splice(1, maps.length - 2)
-        const marks = Effect.andThen(
+        const flags = Effect.andThen(
           Effect.all([map.by.same.count(), map.by.rest.count()]),
           cellsOf(name, null, "stale")
         )
-        yield* until(marks, ({ length }) => length === 0)
+        yield* until(flags, ({ length }) => length === 0)
         assert.equal(yield* indexCellsOf(name), 3 * (yield* isExact(map)), replay)
       }
     })

@@ -324,11 +324,11 @@ const migrateLaws: ReadonlyArray<Law> = [
       yield* second.set("k1001", cents(1))
       const later = Stream.fromPull(Effect.succeed(followed))
       for (const changes of [second.changes({ from: snapshot.version }), later]) {
-        const marks = Stream.map(changes as Stream.Stream<{ key?: string; isMigration?: true }, StoreError>, (each) => [
+        const flags = Stream.map(changes as Stream.Stream<{ key?: string; isMigration?: true }, StoreError>, (each) => [
           each.key,
           each.isMigration
         ])
-        yield* gives(Stream.runCollect(Stream.take(marks, 3)), [
+        yield* gives(Stream.runCollect(Stream.take(flags, 3)), [
           ["k1000", undefined],
           ["k1001", true],
           ["k1001", undefined]

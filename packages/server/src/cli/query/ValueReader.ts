@@ -3,8 +3,8 @@
  * (`members.ts`). Pure.
  *
  * That JSON has dates and large numbers as strings. It wraps an `Option` in an object. It also wraps a member of a
- * union that could be mistaken for another one, as `{ "$weft": NAME, value }`. Such a name is a *mark*. A query could
- * compare none of these, so this file unwraps and converts them, at any depth.
+ * union that could be mistaken for another one, as `{ "$weft": NAME, value }`. A query could compare none of these, so
+ * this file unwraps and converts them, at any depth.
  *
  * A `ValueReader` reads one position within a value, and knows the `Member`s there: the types that the Schema allows.
  */
@@ -18,7 +18,7 @@ import { type Shape, type ShapeOf, symbolPrefix } from "@weft/domain/core/values
 import { Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { sortable } from "@weft/domain/internal"
 import { hidden, type Plain } from "./cells.ts"
-import { fieldsOf, inOption, type Member, membersOf, shapesAt, typeOfMark } from "./members.ts"
+import { fieldsOf, inOption, type Member, membersOf, shapesAt, typeOfTag } from "./members.ts"
 
 const decimalOfKey = Schema.decodeUnknownOption(sortable(Schema.BigDecimal))
 
@@ -115,8 +115,8 @@ export class ValueReader {
     const object = value as Schema.JsonObject
     if (isMask(object)) return hidden
     if (this.onlyStruct !== undefined) return this.readFields(object, this.onlyStruct, "", only)
-    const isMarked = typeof object["$weft"] === "string" && "value" in object && !this.isOnlyStruct()
-    return isMarked ? this.readMarked(object["$weft"] as string, object["value"]!) : this.readObject(object, only)
+    const hasTypeTag = typeof object["$weft"] === "string" && "value" in object && !this.isOnlyStruct()
+    return hasTypeTag ? this.readTagged(object["$weft"] as string, object["value"]!) : this.readObject(object, only)
   }
 
   private has(type: Member["type"], form?: Member["form"]): boolean {
@@ -133,8 +133,9 @@ export class ValueReader {
   }
 
   /**
-   * Returns the type that a JSON string without a mark stands for. That is text if the value can be text, and else the
-   * first member that is written as a string. If there is none, it is a number that JSON can't express, such as "NaN".
+   * Returns the type that a JSON string without a type tag stands for. That is text if the value can be text, and else
+   * the first member that is written as a string. If there is none, it is a number that JSON can't express, such as
+   * "NaN".
    */
   private typeOfText(): Member["type"] | undefined {
     const fitting = this.members.filter(({ form }) => form === "string" || form === "any")
@@ -142,10 +143,10 @@ export class ValueReader {
     return fitting[0]?.type ?? (this.has("real") ? "real" : undefined)
   }
 
-  private readMarked(mark: string, value: Schema.Json): Plain {
-    // If two members have the same name, the mark of the second one ends with a number, as in "Date 2".
-    const name = mark.replace(/ \d+$/, "")
-    if (typeof value === "string") return ofText(typeOfMark(name), value)
+  private readTagged(typeTag: string, value: Schema.Json): Plain {
+    // If two members have the same name, the type tag of the second one ends with a number, as in "Date 2".
+    const name = typeTag.replace(/ \d+$/, "")
+    if (typeof value === "string") return ofText(typeOfTag(name), value)
     return Predicate.isObject(value) ? this.readObject(value as Schema.JsonObject) : this.read(value)
   }
 

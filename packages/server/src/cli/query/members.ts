@@ -50,7 +50,7 @@ const nothing: Look = { type: "null", form: "null" }
 
 /**
  * The type and the JSON form of simple shapes. The key is the kind of a primitive, or the name of one of Effect's
- * types. `JsonCodec` uses the same names for its *marks*: the `$weft` tags that tell the members of a union apart.
+ * types. `JsonCodec` uses the same names for its type tags.
  */
 const looks: ReadonlyMap<string, Look> = new Map<string, Look>([
   ["String", text],
@@ -69,8 +69,8 @@ const looks: ReadonlyMap<string, Look> = new Map<string, Look>([
   ["Void", nothing]
 ])
 
-/** The type that a mark of `JsonCodec` names, if its value is a string that stands for something else. */
-export const typeOfMark = (name: string): Member["type"] | undefined =>
+/** The type that a type tag of `JsonCodec` names, if its value is a string that stands for something else. */
+export const typeOfTag = (name: string): Member["type"] | undefined =>
   name === "bigint" ? "bigint" : name === "number" ? "real" : looks.get(name)?.type
 
 const lookOf = (shape: Shape): Look => {

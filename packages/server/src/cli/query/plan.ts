@@ -16,10 +16,10 @@ export interface Use {
 /** A node of a tree that `json_serialize_sql` or `json_serialize_plan` returns. */
 type Node = Readonly<Record<string, any>>
 
-const partsOf = (tree: unknown): ReadonlyArray<unknown> =>
-  Predicate.isObjectOrArray(tree) ? [tree, ...Object.values(tree).flatMap(partsOf)] : [tree]
+const subtreesOf = (tree: unknown): ReadonlyArray<unknown> =>
+  Predicate.isObjectOrArray(tree) ? [tree, ...Object.values(tree).flatMap(subtreesOf)] : [tree]
 
-const nodesOf = (tree: unknown): ReadonlyArray<Node> => partsOf(tree).filter(Predicate.isObject)
+const nodesOf = (tree: unknown): ReadonlyArray<Node> => subtreesOf(tree).filter(Predicate.isObject)
 
 const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? folded(name) : []))
 
@@ -93,7 +93,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   if (tree["error"] || tree["statements"].length !== 1)
     return `\`weft query\` runs only one SELECT, as in "SELECT * FROM users". It works on a copy, so it can't change the store.`
   const [nodes, tableNames] = [nodesOf(tree), tableNamesIn(tree)]
-  const words = new Set(partsOf(tree).filter(Predicate.isString).map(folded))
+  const words = new Set(subtreesOf(tree).filter(Predicate.isString).map(folded))
   const tables = catalog.tables.filter(({ name }) => tableNames.includes(folded(name)))
   const refusal = hiddenUseIn(nodes, tables)
   if (refusal !== undefined) return refusal

@@ -271,7 +271,7 @@ const stream = <K, V>(
 ): Stream.Stream<Change<K, V>, StoreError, any> => {
   const { end, start } = source
   return commits(base, [...base.upkeepRanges, { start, end }], options, (record, handledIndex, isLocal) => {
-    const writer = { isLocal, ...base.markOf(record) }
+    const writer = { isLocal, ...base.migrationFlagOf(record) }
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
     const changes = [...record.changes.filter(({ key }) => key >= start && key < end).entries()]

@@ -131,11 +131,12 @@ export interface CollectionOptions<A> {
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
   readonly migrates?: Migrates | undefined
-  readonly part?: RegistrationOptions["part"]
+  readonly subSchema?: RegistrationOptions["subSchema"]
   /**
-   * The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and `part`.
+   * The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and
+   * `subSchema`.
    */
-  readonly parts?: ReadonlyArray<Collection<any>> | undefined
+  readonly subSchemas?: ReadonlyArray<Collection<any>> | undefined
 }
 
 /** A collection without the methods of its kind. */
@@ -159,7 +160,7 @@ export class Collection<A> {
   readonly timeToLiveMillis: number
   readonly registration: Registration
   readonly values: CollectionValues<A>
-  readonly parts: ReadonlyArray<Collection<any>>
+  readonly subSchemas: ReadonlyArray<Collection<any>>
   /** What the engine needs to remove expired values. `undefined` for kinds whose values never expire. */
   readonly expiring: ExpiringCollection | undefined
   /** What runs once per store, before the first operation. */
@@ -181,7 +182,7 @@ export class Collection<A> {
     this.migratedKey = this.meta + encodePart("migrated")
     this.codec = options.value
     this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
-    this.parts = options.parts ?? []
+    this.subSchemas = options.subSchemas ?? []
     this.registration = new Registration({
       name,
       kind,
@@ -190,8 +191,8 @@ export class Collection<A> {
       codec: options.value,
       migrations: options.migrations,
       mustMigrateFirst: options.migrates === "onRewrite",
-      part: options.part,
-      parts: this.parts.map(({ registration }) => registration)
+      subSchema: options.subSchema,
+      subSchemas: this.subSchemas.map(({ registration }) => registration)
     })
     this.values = new CollectionValues(this.registration, options.value, options.migrates)
     const { evict, indexes } = hooks
@@ -264,7 +265,7 @@ export class Collection<A> {
 
   /**
    * The keys that a change stream must follow besides its items: the revision and `migratedKey`. `beginsRevision` and
-   * `markOf` look for them in a commit.
+   * `migrationFlagOf` look for them in a commit.
    */
   get upkeepRanges(): ReadonlyArray<KeySpan> {
     return [revisionKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
@@ -280,7 +281,7 @@ export class Collection<A> {
    * Returns `{ isMigration: true }` if `migrate` has made this commit, otherwise `{}`. Change streams add it to each
    * change.
    */
-  markOf({ changes }: CommitRecord): { readonly isMigration?: true } {
+  migrationFlagOf({ changes }: CommitRecord): { readonly isMigration?: true } {
     return changes.some(({ key }) => key === this.migratedKey) ? { isMigration: true } : {}
   }
 

@@ -8,7 +8,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as Changes from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { follow } from "./follow.ts"
-import { firstRow, forPages, type RangePart } from "./inPages.ts"
+import { firstRow, forPages, type RangeSlice } from "./inPages.ts"
 import * as Items from "./Items.ts"
 import type { Placement } from "./Placement.ts"
 
@@ -49,9 +49,9 @@ export class KeyedCollection<K, V> {
     return this.key.decode(item.key, this.base.items.length)
   }
 
-  /** Returns one part of the items of a range. */
-  protected range(tx: TxView, range: Range<K> | undefined, part: RangePart): ReadonlyArray<Item> {
-    return part.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
+  /** Returns one slice of the items of a range. */
+  protected range(tx: TxView, range: Range<K> | undefined, slice: RangeSlice): ReadonlyArray<Item> {
+    return slice.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
   }
 
   protected firstItem(tx: TxView, range: Range<K> | undefined): Item | undefined {

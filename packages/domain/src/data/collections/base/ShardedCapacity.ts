@@ -96,8 +96,8 @@ export class ShardedCapacity {
     const [left, shards] = [free - reserved, this.shards]
     tx.prefetch(this.keys, [])
     for (const [i, key] of this.keys.entries()) {
-      const part = i < shards ? Math.floor(left / shards) + (i < left % shards ? 1 : 0) : 0
-      if (part !== tx.counter(key)) tx.add(key, part - tx.counter(key))
+      const share = i < shards ? Math.floor(left / shards) + (i < left % shards ? 1 : 0) : 0
+      if (share !== tx.counter(key)) tx.add(key, share - tx.counter(key))
     }
     tx.add(this.total, this.max - tx.counter(this.total))
     return reserved

@@ -92,15 +92,15 @@ class Follower<K, V> {
       const newRows = yield* this.decode(written, version)
       const copy = new FollowedCopy<K, V>()
       const snapshot = copy.begin([], version, nowMillis)
-      const parts: Array<typeof snapshot> = []
-      // Build the snapshot in parts, and yield in between. In one piece, a million rows would block the process for
+      const chunks: Array<typeof snapshot> = []
+      // Build the snapshot in chunks, and yield in between. In one piece, a million rows would block the process for
       // seconds. It would receive no changes in that time, and a busy store would forget them.
-      for (const part of mergedParts(rows, changed, newRows.toSorted(byKey))) {
-        parts.push(copy.begin(part, version, nowMillis))
+      for (const chunk of mergedChunks(rows, changed, newRows.toSorted(byKey))) {
+        chunks.push(copy.begin(chunk, version, nowMillis))
         if (rows.length > decodedAtOnce) yield* Effect.yieldNow
       }
-      const entries = joined(parts.map((part) => part.entries))
-      const unreadable = joined(parts.map((part) => part.unreadable))
+      const entries = joined(chunks.map((chunk) => chunk.entries))
+      const unreadable = joined(chunks.map((chunk) => chunk.unreadable))
       const changes = Stream.fromPull(Effect.succeed(this.next(queue, copy)))
       return Stream.concat(Stream.succeed({ ...snapshot, entries, unreadable }), changes)
     })
@@ -114,14 +114,14 @@ class Follower<K, V> {
       const { atMillis, changes, id: origin, version } = change
       const isLocal = origin.client === clientId
       this.mayBeDropped ||= this.base.beginsRevision(change)
-      const mark = this.base.markOf(change)
+      const flag = this.base.migrationFlagOf(change)
       return changes
         .filter(({ key }) => key >= start && key < end)
         .map(({ after, before, key }, index) => ({
           at: key,
           before: before?.value,
           after: after?.value,
-          commit: { version, index, origin, isLocal, ...mark, atMillis }
+          commit: { version, index, origin, isLocal, ...flag, atMillis }
         }))
     }
     return patient
@@ -179,18 +179,18 @@ class Follower<K, V> {
     entries: ReadonlyArray<Entry>,
     version: Version
   ): Effect.Effect<ReadonlyArray<Row<K, V>>, StoreError, any> {
-    const parts = Array.from({ length: Math.ceil(entries.length / decodedAtOnce) }, (_, i) =>
+    const chunks = Array.from({ length: Math.ceil(entries.length / decodedAtOnce) }, (_, i) =>
       entries.slice(i * decodedAtOnce, (i + 1) * decodedAtOnce)
     )
-    const decodePart = (part: ReadonlyArray<Entry>) =>
+    const decodeChunk = (chunk: ReadonlyArray<Entry>) =>
       despiteOutages(
         this.base.store,
         this.base.operation("follow", (tx) =>
-          this.base.values.convertAll(part, ({ cell, key }) => this.rowOf(tx, key, cell.value, version))
+          this.base.values.convertAll(chunk, ({ cell, key }) => this.rowOf(tx, key, cell.value, version))
         )
       )
     return Effect.map(
-      Effect.forEach(parts, (part) => Effect.tap(decodePart(part), Effect.yieldNow)),
+      Effect.forEach(chunks, (chunk) => Effect.tap(decodeChunk(chunk), Effect.yieldNow)),
       (rows) => rows.flat()
     )
   }
@@ -214,30 +214,30 @@ class Follower<K, V> {
 
 const byKey = (a: { readonly at: Key }, b: { readonly at: Key }): number => (a.at < b.at ? -1 : 1)
 
-/** Like `parts.flat()`, but several times faster. */
-const joined = <A>(parts: ReadonlyArray<ReadonlyArray<A>>): ReadonlyArray<A> => {
+/** Like `chunks.flat()`, but several times faster. */
+const joined = <A>(chunks: ReadonlyArray<ReadonlyArray<A>>): ReadonlyArray<A> => {
   const all: Array<A> = []
-  for (const part of parts) for (const each of part) all.push(each)
+  for (const chunk of chunks) for (const each of chunk) all.push(each)
   return all
 }
 
 /**
- * Yields `rows` without the `changed` keys, together with `newRows`, in parts. Both lists and the result are in key
+ * Yields `rows` without the `changed` keys, together with `newRows`, in chunks. Both lists and the result are in key
  * order.
  */
-function* mergedParts<R extends { readonly at: Key }>(
+function* mergedChunks<R extends { readonly at: Key }>(
   rows: ReadonlyArray<R>,
   changed: ReadonlyMap<Key, unknown>,
   newRows: ReadonlyArray<R>
 ): Generator<ReadonlyArray<R>> {
   let next = 0
   for (let from = 0; from < rows.length; from += decodedAtOnce) {
-    const part: Array<R> = []
+    const chunk: Array<R> = []
     for (const row of rows.slice(from, from + decodedAtOnce)) {
-      while (next < newRows.length && newRows[next]!.at <= row.at) part.push(newRows[next++]!)
-      if (!changed.has(row.at)) part.push(row)
+      while (next < newRows.length && newRows[next]!.at <= row.at) chunk.push(newRows[next++]!)
+      if (!changed.has(row.at)) chunk.push(row)
     }
-    yield part
+    yield chunk
   }
   yield newRows.slice(next)
 }

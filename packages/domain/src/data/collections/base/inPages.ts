@@ -78,15 +78,15 @@ export const forPages = <A, B>(
 }
 
 /** What one operation reads of a range. That operation may run several times. */
-export interface RangePart {
-  /** The key of the last row before this part, unless it is the first part. */
+export interface RangeSlice {
+  /** The key of the last row before this slice, unless it is the first slice. */
   readonly after?: Key | undefined
   /** After `read`: the key of the last row, if more rows may follow. */
   readonly lastKey?: Key | undefined
-  /** Returns the cells of `range` that are this part. */
+  /** Returns the cells of `range` that are this slice. */
   within(range: SelectedRange): Range
   /**
-   * Reads the rows of this part with `find`, and leaves out those that the `offset` of the range skips. `find` must
+   * Reads the rows of this slice with `find`, and leaves out those that the `offset` of the range skips. `find` must
    * return as many rows as the limit of its range asks for, unless the range has no more.
    */
   read<R extends { readonly key: Key }>(
@@ -95,8 +95,8 @@ export interface RangePart {
   ): ReadonlyArray<R>
 }
 
-/** The part that is only the first row after those that `offset` skips. A range with the limit 0 has no such row. */
-export const firstRow: RangePart = {
+/** The slice that is only the first row after those that `offset` skips. A range with the limit 0 has no such row. */
+export const firstRow: RangeSlice = {
   within: ({ end, limit = Infinity, offset = 0, reverse, start }) => ({
     start,
     end,
@@ -110,7 +110,7 @@ export const firstRow: RangePart = {
 }
 
 /** One page of a range. */
-export class RangePage implements RangePart {
+export class RangePage implements RangeSlice {
   lastKey: Key | undefined = undefined
   /** Whether the call only reads, and returns few of the rows that it passes. `read` sets this for a large offset. */
   discardsRows = false

@@ -39,7 +39,7 @@ import { DocNode } from "./DocNode.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 /** The type of a part. Entries of a record, and parts of an object that may be absent, may be `undefined`. */
-export type Part<A, K extends keyof NonNullable<A>> =
+export type ValueAt<A, K extends keyof NonNullable<A>> =
   | NonNullable<A>[K]
   | (undefined extends A ? undefined : never)
   | (string extends keyof NonNullable<A> ? undefined : never)
@@ -60,7 +60,7 @@ export interface DDoc<in out A, out R = Store> {
    * Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. Throws `RangeError` if the Schema has no
    * such part.
    */
-  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
+  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<ValueAt<A, K>, R>
   /**
    * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
    * `update`.
@@ -132,7 +132,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 }
 
 /** Where a part is stored. The keys of all its cells begin with `prefix`. */
-interface PartLocation {
+interface NodeLocation {
   readonly prefix: Key
   readonly node: DocNode
   readonly path: ReadonlyArray<string>
@@ -155,10 +155,10 @@ class Impl<A> implements DDoc<A, any> {
   readonly name: string
   readonly path: ReadonlyArray<string>
   readonly #base: Collection<any>
-  readonly #location: PartLocation
+  readonly #location: NodeLocation
   readonly #root: Root
 
-  constructor(base: Collection<any>, root: Root, location: PartLocation) {
+  constructor(base: Collection<any>, root: Root, location: NodeLocation) {
     this.name = base.name
     this.path = location.path
     this.#base = base
@@ -188,7 +188,7 @@ class Impl<A> implements DDoc<A, any> {
       const known = [...node.fields.keys()].join(", ")
       throw new RangeError(`${this.#label} has no part ${JSON.stringify(key)}. It has: ${known}`)
     }
-    const location: PartLocation = {
+    const location: NodeLocation = {
       prefix: this.#keyOf(prefix, key),
       node: child,
       path: [...path, key],
@@ -227,9 +227,9 @@ class Impl<A> implements DDoc<A, any> {
     const { initial, parts } = this.#root
     tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
     if (tx.get(parts.marker) === undefined)
-      return partOf(this.#base.values.copyInitial(initial, this.#base.items), path)
+      return valueAt(this.#base.values.copyInitial(initial, this.#base.items), path)
     const migrated = parts.migrated(tx)
-    if (migrated !== undefined) return partOf(migrated, path)
+    if (migrated !== undefined) return valueAt(migrated, path)
     const items = this.#readItems(tx)
     if (items.length === 0 && node.isOptional) return undefined
     if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
@@ -356,7 +356,7 @@ class Impl<A> implements DDoc<A, any> {
     if (isStored) parts.convert(tx)
     const isParentAbsent = isStored
       ? optional !== undefined && !hasCell(tx, optional.prefix)
-      : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
+      : this.path.length > 0 && valueAt(initial, this.path.slice(0, -1)) === undefined
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
     if (!isStored) {
       for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
@@ -436,7 +436,7 @@ class Impl<A> implements DDoc<A, any> {
       const child = node.child(part)
       if (child === undefined) return around !== undefined
       node = child
-      around = partOf(around, [part])
+      around = valueAt(around, [part])
     }
     return false
   }
@@ -459,7 +459,7 @@ const firstCell = (tx: TxView, start: Key, end = prefixEnd(start)): Item | undef
 const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== undefined
 
 /** The value of a part in the whole object. */
-const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>
+const valueAt = (whole: unknown, path: ReadonlyArray<string>): any =>
   path.reduce<any>((value, key) => (value !== undefined && Object.hasOwn(value, key) ? value[key] : undefined), whole)
 
 const isSame = ({ bytes }: Value, { bytes: other }: Value): boolean =>

@@ -11,7 +11,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { Range } from "../../schema/KeyRange.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { RangePart } from "../base/inPages.ts"
+import type { RangeSlice } from "../base/inPages.ts"
 import type { Page, PageOptions } from "./MapTypes.ts"
 
 type Operation<A> = Effect.Effect<A, StoreError, any>
@@ -29,14 +29,14 @@ export interface EntrySource<I, K, V> {
   readItems<A>(
     operation: string,
     range: Range<I> | undefined,
-    part: RangePart,
+    slice: RangeSlice,
     use: (tx: TxView, items: ReadonlyArray<Item>) => A
   ): Operation<A>
   /** Finds only the stored keys of the items, which may be cheaper. */
   readKeys<A>(
     operation: string,
     range: Range<I> | undefined,
-    part: RangePart,
+    slice: RangeSlice,
     use: (cellKeys: ReadonlyArray<Key>) => A
   ): Operation<A>
   readPage<A>(options: PageOptions<I>, use: (tx: TxView, page: Page<Item>) => A): Operation<A>

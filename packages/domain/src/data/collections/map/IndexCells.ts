@@ -47,7 +47,7 @@ import { type Collection, isExpiredNow, presenceMarker } from "../base/Collectio
 import { decodeOnce } from "./decodeOnce.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
-import { rangeWithin } from "./IndexRecords.ts"
+import { rangeWithin } from "./IndexRegistry.ts"
 import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import type { Keyed } from "./MapTypes.ts"
 
@@ -178,7 +178,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Whether only one entry may have the index key with which `cell` begins. `cell` may also be a record (`recordsOf`).
+   * Whether only one entry may have the index key with which `cell` begins. `cell` may also be a posting
+   * (`postingsOf`).
    */
   isUniqueCell(cell: Key): boolean {
     if (!this.isUnique || this.nullableFields.length === 0) return this.isUnique
@@ -186,7 +187,7 @@ export class IndexCells<K, V> {
     return !(decodePart(cell, this.cells.length).part as ReadonlyArray<Part>).includes(null)
   }
 
-  /** Returns those of some cells or records whose index key only one entry may have. */
+  /** Returns those of some cells or postings whose index key only one entry may have. */
   uniqueAmong(cells: Iterable<Key>): ReadonlyArray<Key> {
     return this.isUnique ? [...cells].filter((cell) => this.isUniqueCell(cell)) : []
   }
@@ -478,33 +479,31 @@ export class IndexCells<K, V> {
     )
   }
 
-  // Records ----------------------------------------------------------------------------------------------------------
+  // Postings ---------------------------------------------------------------------------------------------------------
 
-  /**
-   * Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order.
-   */
-  recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+  /** Joins each index cell of an entry with the entry's suffix. These postings sort in the store's order. */
+  postingsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
     // `join` makes a flat string, which sorts faster and keeps nothing of the entry in memory.
     return Array.from(cells, (cell) => [cell, entrySuffix].join(""))
   }
 
-  /** Returns the cell and the entry's suffix of a record. */
-  splitRecord(record: Key): readonly [Key, Key] {
-    const { next } = decodePart(record, this.cells.length)
-    return [record.slice(0, next), record.slice(next)]
+  /** Returns the cell and the entry's suffix of a posting. */
+  splitPosting(posting: Key): readonly [Key, Key] {
+    const { next } = decodePart(posting, this.cells.length)
+    return [posting.slice(0, next), posting.slice(next)]
   }
 
   /**
-   * Writes records while the generation is `building`. An entry may have changed since the build has read it. That does
-   * no harm: its writer has marked it as pending, and has set its stale flag.
+   * Writes postings while the generation is `building`. An entry may have changed since the build has read it. That
+   * does no harm: its writer has marked it as pending, and has set its stale flag.
    */
-  addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
-    const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
+  addPostings(tx: TxView, postings: ReadonlyArray<Key>): void {
+    const pairs = this.uniqueAmong(postings).map((posting) => this.splitPosting(posting))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
     )
-    for (const record of records) if (!this.isUniqueCell(record)) tx.set(record, presenceMarker)
+    for (const posting of postings) if (!this.isUniqueCell(posting)) tx.set(posting, presenceMarker)
     for (const [cell, entrySuffix] of pairs) {
       const owner = tx.get(cell)
       if (owner === undefined) tx.set(cell, ownerValue(entrySuffix))
@@ -514,21 +513,21 @@ export class IndexCells<K, V> {
     }
   }
 
-  /** Returns the suffixes of the entries whose records the store lacks. */
-  lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const rest = this.isUnique ? this.withoutOwners(tx, records) : records
+  /** Returns the suffixes of the entries whose postings the store lacks. */
+  lacking(tx: TxView, postings: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const rest = this.isUnique ? this.withoutOwners(tx, postings) : postings
     tx.prefetch(rest, [])
-    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.splitRecord(record)[1])
+    return rest.filter((posting) => tx.get(posting) === undefined).map((posting) => this.splitPosting(posting)[1])
   }
 
-  /** Leaves out the records that the store has as the owner of a unique key. */
-  private withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const pairs = records.map((record) => this.splitRecord(record))
+  /** Leaves out the postings that the store has as the owner of a unique key. */
+  private withoutOwners(tx: TxView, postings: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const pairs = postings.map((posting) => this.splitPosting(posting))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
     )
-    return records.filter((_, i) => {
+    return postings.filter((_, i) => {
       const owner = tx.get(pairs[i]![0])
       return owner === undefined || ownerIn(owner) !== pairs[i]![1]
     })
@@ -543,16 +542,16 @@ export class IndexCells<K, V> {
     const cellKeys = entrySuffixes.map((entrySuffix) => items + entrySuffix)
     tx.prefetch(cellKeys, [])
     const failed: Array<Key> = []
-    const records = entrySuffixes.flatMap((entrySuffix) => {
+    const postings = entrySuffixes.flatMap((entrySuffix) => {
       const value = tx.get(items + entrySuffix)
       if (value === undefined || this.mayHaveExpired(tx, value)) return []
       const found = this.cellsToRead(tx, items + entrySuffix, value)
-      if (Result.isSuccess(found)) return this.recordsOf(entrySuffix, found.success).slice(-maxCells)
+      if (Result.isSuccess(found)) return this.postingsOf(entrySuffix, found.success).slice(-maxCells)
       // If this process can't decode the entry, it trusts the process that could.
       if (this.canDecode(tx, items + entrySuffix, value)) failed.push(entrySuffix)
       return []
     })
-    const suspects = [...new Set([...this.lacking(tx, records), ...failed])]
+    const suspects = [...new Set([...this.lacking(tx, postings), ...failed])]
     tx.prefetch(
       suspects.map((entrySuffix) => this.changedEntries + entrySuffix),
       []

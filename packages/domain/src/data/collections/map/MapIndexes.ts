@@ -2,7 +2,7 @@
  * Keeps the indexes of a `DMap` up to date. Each change of an entry changes its index cells in the same transaction.
  *
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
- * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
+ * (`IndexRegistry.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
  * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
  * was there before, it also sets a *stale flag*, because its old cells may be left.
  *
@@ -48,7 +48,7 @@ import type { IndexCells } from "./IndexCells.ts"
 import type { EntryCells } from "./IndexedEntry.ts"
 import * as Entries from "./indexEntries.ts"
 import type { Work } from "./indexPass.ts"
-import { type Declared, IndexRecords } from "./IndexRecords.ts"
+import { type Declared, IndexRegistry } from "./IndexRegistry.ts"
 import { type Chosen, codeOfIndex, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
@@ -91,7 +91,7 @@ interface InStore<K, V> {
 export class MapIndexes<K, V> {
   readonly base: Collection<V>
   readonly key: KeyOf<K>
-  readonly records: IndexRecords
+  readonly registry: IndexRegistry
   readonly declared: ReadonlyArray<Declared<K, V>>
   /** The names of the declared totals. */
   private readonly totals: ReadonlyArray<string>
@@ -110,7 +110,7 @@ export class MapIndexes<K, V> {
     this.opening = opening
     this.base = base
     this.key = key
-    this.records = new IndexRecords(base)
+    this.registry = new IndexRegistry(base)
     const declare = (
       name: string,
       options: Keyed<K, V>,
@@ -144,7 +144,7 @@ export class MapIndexes<K, V> {
     }
     // Most maps have no index, so writers expect that there is no list of generations. The opening of the map then
     // reads that key too, which saves the first write a round trip.
-    if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
+    if (this.declared.length === 0) base.registration.usuallyAbsent = this.registry.listKey
   }
 
   /**
@@ -200,7 +200,7 @@ export class MapIndexes<K, V> {
     const index = this.usedIn(tx, name)
     // The index may still be building, or may have been dropped. The attempt's snapshot may also be from before the end
     // of the build.
-    if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
+    if (index === undefined || this.registry.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
     if (index.verified === "none") throw outdatedIndex
     return index
@@ -260,7 +260,7 @@ export class MapIndexes<K, V> {
       if (generation.state === "dropping") continue
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       const isUsed = index?.id === generation.id && index.mismatch === undefined
-      if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
+      if (by === "migrate" && (isUsed || this.registry.isBeforeMigration(tx, generation.id))) continue
       if (isUsed && index.verified !== "none" && generation.state === "ready")
         updates.push(this.updateOf(tx, index, prepared))
       else updates.push((cellKey, before, after) => this.setPending(tx, generation, cellKey, before, after))
@@ -292,7 +292,7 @@ export class MapIndexes<K, V> {
   }
 
   private listToWrite(tx: TxView): ReadonlyArray<Generation> {
-    return this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
+    return this.declared.length === 0 ? this.registry.listToWrite(tx) : this.registry.list(tx)
   }
 
   /** Returns the keys of the shares that entries have in some totals. */
@@ -337,12 +337,12 @@ export class MapIndexes<K, V> {
    * suspended and run again, and would convert all its values a second time.
    */
   prefetchRewrite(tx: TxView): void {
-    for (const { id } of this.listToWrite(tx)) this.records.isBeforeMigration(tx, id)
+    for (const { id } of this.listToWrite(tx)) this.registry.isBeforeMigration(tx, id)
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
   areNone(tx: TxView): boolean {
-    return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
+    return this.declared.length === 0 && this.registry.listToWrite(tx).length === 0
   }
 
   /**
@@ -350,7 +350,7 @@ export class MapIndexes<K, V> {
    * trip, because the write will need them.
    */
   readToWrite(tx: TxView, cellKey: Key): Value | undefined {
-    if (this.declared.length > 0) tx.prefetch([...this.keysOfEntries(tx, [cellKey]), this.records.listKey], [])
+    if (this.declared.length > 0) tx.prefetch([...this.keysOfEntries(tx, [cellKey]), this.registry.listKey], [])
     return tx.get(cellKey)
   }
 
@@ -379,7 +379,7 @@ export class MapIndexes<K, V> {
     const own = this.keysOfEntries(tx, keys).concat(...claimed)
     const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
     assumeNew(tx, this.base.items, own)
-    tx.prefetch(this.declared.length === 0 ? own : [...own, this.records.listKey], ranges)
+    tx.prefetch(this.declared.length === 0 ? own : [...own, this.registry.listKey], ranges)
     for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
       index.prefetchOwn(tx, itemsAt(tx, keys))
       index.prefetchHolders(tx, claimed[i]!)
@@ -436,7 +436,7 @@ export class MapIndexes<K, V> {
 
   /** Removes all index cells, in one step. */
   clear(tx: TxView): void {
-    for (const generation of this.records.list(tx)) {
+    for (const generation of this.registry.list(tx)) {
       for (const kind of cellKindsOf(generation)) {
         const start = cellPrefix(this.base.meta, kind, generation)
         tx.deleteRange(start, prefixEnd(start))
@@ -455,12 +455,12 @@ export class MapIndexes<K, V> {
     const { code, options } = declared
     const find = (limit: number) =>
       this.operation((tx) => {
-        const generation = this.records.find(tx, declared)
+        const generation = this.registry.find(tx, declared)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
-        if (this.records.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
+        if (this.registry.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
         if (generation.state !== "ready") return index
-        const { mends, refutedCode } = this.records.definitionOf(tx, generation.id)!
+        const { mends, refutedCode } = this.registry.definitionOf(tx, generation.id)!
         const refuted = refutedCode?.find(([each]) => each === code)
         index.mismatch =
           (refuted && index.differsAt(refuted[1])) ??
@@ -477,7 +477,7 @@ export class MapIndexes<K, V> {
     indexes: InStore<K, V>["indexes"]
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
     const { code, definition } = declared
-    const add = this.operation((tx) => this.records.find(tx, declared) ?? this.records.add(tx, definition, code))
+    const add = this.operation((tx) => this.registry.find(tx, declared) ?? this.registry.add(tx, definition, code))
     return Effect.flatMap(this.find(declared), (index) => {
       if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
       indexes.set(definition.name, index)
@@ -563,7 +563,7 @@ export class MapIndexes<K, V> {
       let after: Key | undefined
       const step = inSmallSteps(Entries.maxPendingPerStep, (limit) =>
         this.operation((tx) =>
-          this.records.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
+          this.registry.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
             ? Entries.catchUpStep(index, tx, after, limit)
             : undefined
         )
@@ -597,7 +597,7 @@ export class MapIndexes<K, V> {
   private completeOne({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
     const stateOf = (tx: TxView, name: string) => {
       const index = this.usedIn(tx, name)
-      return (index && this.records.stateOf(tx, index.id)) ?? "dropping"
+      return (index && this.registry.stateOf(tx, index.id)) ?? "dropping"
     }
     return Effect.gen({ self: this }, function* () {
       const inStore = yield* this.operation((tx) => this.inStore(tx))

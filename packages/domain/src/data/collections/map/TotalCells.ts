@@ -173,8 +173,8 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     }
   }
 
-  /** An entry has one record: its suffix, and then its share. */
-  override recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+  /** An entry has one posting: its suffix, and then its share. */
+  override postingsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
     return [[entrySuffix, this.shareOf(cells)].join("")]
   }
 
@@ -183,9 +183,9 @@ class TotalCells<K, V> extends IndexCells<K, V> {
    * entry. So this checks that each entry still exists. An entry that has merely changed is pending, and is corrected
    * later.
    */
-  override addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
+  override addPostings(tx: TxView, postings: ReadonlyArray<Key>): void {
     const { items } = this.base
-    const pairs = records.map(split).filter(([, share]) => share !== "")
+    const pairs = postings.map(split).filter(([, share]) => share !== "")
     tx.prefetch(
       pairs.flatMap(([entrySuffix]) => [items + entrySuffix, this.counters.shares + entrySuffix]),
       []
@@ -194,9 +194,9 @@ class TotalCells<K, V> extends IndexCells<K, V> {
       if (tx.get(items + entrySuffix) !== undefined) this.counters.setShare(tx, entrySuffix, share)
   }
 
-  override lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  override lacking(tx: TxView, postings: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const { shares } = this.counters
-    const pairs = records.map(split)
+    const pairs = postings.map(split)
     tx.prefetch(
       pairs.map(([entrySuffix]) => shares + entrySuffix),
       []
@@ -205,13 +205,13 @@ class TotalCells<K, V> extends IndexCells<K, V> {
   }
 }
 
-const split = (record: Key): readonly [entrySuffix: Key, share: Share] => {
-  const { next } = decodePart(record, 0)
-  return [record.slice(0, next), record.slice(next)]
+const split = (posting: Key): readonly [entrySuffix: Key, share: Share] => {
+  const { next } = decodePart(posting, 0)
+  return [posting.slice(0, next), posting.slice(next)]
 }
 
-/** Returns the amount of a total's record for each of its encoded keys. */
-export const amountsInRecord = (record: Key): ReadonlyMap<Key, number> => amountsOf(split(record)[1])
+/** Returns the amount of a total's posting for each of its encoded keys. */
+export const amountsInPosting = (posting: Key): ReadonlyMap<Key, number> => amountsOf(split(posting)[1])
 
 /** Makes the cells of a generation of an index or a total. */
 export const openCells = <K, V>(

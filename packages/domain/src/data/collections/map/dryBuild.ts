@@ -3,10 +3,9 @@
  * unique key, a sum that overflows, or an entry that can't be indexed. `indexProblems.ts` calls this for
  * `Migrations.check`.
  *
- * Like the build, it reads the map in *runs*: as many entries as fit into memory (`indexPass.ts`). Each entry gives
- * *records*, strings that say what the index must store for it. Duplicates and overflows involve entries of different
- * runs, and the keys of a large map don't fit into memory. So the first pass keeps only hashes and one sum. If these
- * show that there may be a flaw, a second pass finds the entries.
+ * Like the build, it reads the map in *runs*: as many entries as fit into memory (`indexPass.ts`). Duplicates and
+ * overflows involve entries of different runs, and the keys of a large map don't fit into memory. So the first pass
+ * keeps only hashes and one sum. If these show that there may be a flaw, a second pass finds the entries.
  */
 import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"
@@ -14,9 +13,9 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { formatEntry, type IndexCells } from "./IndexCells.ts"
 import { flawsAmong } from "./indexEntries.ts"
-import { type Indexes, inSteps, type Pace, readRun, recordsPerStep } from "./indexPass.ts"
+import { type Indexes, inSteps, type Pace, readRun, postingsPerStep } from "./indexPass.ts"
 import { hashOf } from "./staleCells.ts"
-import { amountsInRecord } from "./TotalCells.ts"
+import { amountsInPosting } from "./TotalCells.ts"
 
 type Index = IndexCells<any, any>
 
@@ -46,11 +45,11 @@ class Findings {
     this.index = index
   }
 
-  /** Takes a record in the first pass. */
-  summarize(record: Key): void {
+  /** Takes a posting in the first pass. */
+  summarize(posting: Key): void {
     const index = this.index
-    if (index.kind === "total") for (const [, amount] of amountsInRecord(record)) this.magnitude += Math.abs(amount)
-    else if (index.isUniqueCell(record)) this.hashes.push(longHashOf(index.splitRecord(record)[0]))
+    if (index.kind === "total") for (const [, amount] of amountsInPosting(posting)) this.magnitude += Math.abs(amount)
+    else if (index.isUniqueCell(posting)) this.hashes.push(longHashOf(index.splitPosting(posting)[0]))
   }
 
   /** Ends the first pass. Returns whether the second one is needed. */
@@ -60,14 +59,14 @@ class Findings {
     return this.sharers.size > 0 || !Number.isSafeInteger(this.magnitude)
   }
 
-  /** Takes a record in the second pass. */
-  examine(record: Key): void {
+  /** Takes a posting in the second pass. */
+  examine(posting: Key): void {
     const index = this.index
     if (index.kind === "index") {
-      const [cell, entrySuffix] = index.splitRecord(record)
+      const [cell, entrySuffix] = index.splitPosting(posting)
       return void this.sharers.get(longHashOf(cell))?.push(entrySuffix)
     }
-    for (const [key, amount] of amountsInRecord(record)) this.sums.set(key, (this.sums.get(key) ?? 0) + amount)
+    for (const [key, amount] of amountsInPosting(posting)) this.sums.set(key, (this.sums.get(key) ?? 0) + amount)
   }
 
   /** Ends the second pass. */
@@ -100,10 +99,10 @@ export const dryBuild = Effect.fnUntraced(function* (
   const pass = Effect.fnUntraced(function* (open: ReadonlyArray<Index>, visit: "summarize" | "examine") {
     for (let [after, count, hasMore] = ["", 0, open.length > 0]; hasMore && count < maxEntries;) {
       const run = yield* readRun(map, open, after, maxEntries - count, pace)
-      for (const { failed, index, records } of run.expected) {
+      for (const { failed, index, postings } of run.expected) {
         const findings = found.get(index)!
-        for (const some of Iterable.chunksOf(records, recordsPerStep))
-          yield* pace(Effect.sync(() => some.forEach((record) => findings[visit](record))))
+        for (const some of Iterable.chunksOf(postings, postingsPerStep))
+          yield* pace(Effect.sync(() => some.forEach((posting) => findings[visit](posting))))
         yield* confirm(index, failed)
       }
       after = run.last

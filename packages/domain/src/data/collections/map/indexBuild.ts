@@ -16,7 +16,7 @@ import { presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield } from "./indexPass.ts"
-import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRecords.ts"
+import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRegistry.ts"
 
 type Index = IndexCells<any, any>
 
@@ -45,10 +45,10 @@ const endOfOtherLease = (tx: TxView, progress: BuildProgress | undefined): numbe
  * Takes or renews the leases that no other process has. To save writes, it renews a lease only when a third of it has
  * passed.
  */
-const keepLeases = (tx: TxView, { records }: Indexes, indexes: ReadonlyArray<Index>): void => {
+const keepLeases = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>): void => {
   const lease = { clientId: engineIn(tx).clientId, untilMillis: tx.nowMillis() + leaseMillis }
   for (const index of indexes) {
-    const progress = records.progressOf(tx, index)
+    const progress = registry.progressOf(tx, index)
     if (progress === undefined || endOfOtherLease(tx, progress) !== undefined) continue
     const isFresh = Math.abs(lease.untilMillis - (progress.lease?.untilMillis ?? -Infinity)) < leaseMillis / 3
     if (!isFresh) tx.set(index.progress, jsonValue({ ...progress, lease } satisfies BuildProgress))
@@ -56,27 +56,27 @@ const keepLeases = (tx: TxView, { records }: Indexes, indexes: ReadonlyArray<Ind
 }
 
 /** Returns those indexes that are `building`, each with its stored progress. */
-const unfinished = (tx: TxView, { records }: Indexes, indexes: ReadonlyArray<Index>) => {
-  const building = indexes.filter(({ id }) => records.stateOf(tx, id) === "building")
+const unfinished = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>) => {
+  const building = indexes.filter(({ id }) => registry.stateOf(tx, id) === "building")
   tx.prefetch(
     building.map(({ progress }) => progress),
     []
   )
-  return building.map((index) => ({ index, stored: records.progressOf(tx, index) }))
+  return building.map((index) => ({ index, stored: registry.progressOf(tx, index) }))
 }
 
 /** Begins the build of an index, or goes on with it. */
-const resume = (tx: TxView, { records }: Indexes, index: Index) => {
+const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   // Unless the fingerprint of this process's code is recorded, other code has begun this build. The generation then
   // gets cells from both, and may fit neither. So no fingerprint counts as verified any more.
-  if (index.verified !== "all") records.amend(tx, index.id, { verifiedCode: [] })
-  const stored = records.progressOf(tx, index)
+  if (index.verified !== "all") registry.amend(tx, index.id, { verifiedCode: [] })
+  const stored = registry.progressOf(tx, index)
   const progress = stored ?? { began: tx.version, after: "", count: 0 }
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
   // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
   // before would then stay for ever. So each write of the run checks that the build and the epoch are still the same.
-  const isValid = (later: TxView) => records.progressOf(later, index)?.began === progress.began && later.epoch === epoch
+  const isValid = (later: TxView) => registry.progressOf(later, index)?.began === progress.began && later.epoch === epoch
   return { index, isValid, ...progress }
 }
 
@@ -91,7 +91,7 @@ const buildRun = Effect.fnUntraced(function* (
   const indexes = builds.map(({ index }) => index)
   const run = yield* readRun(map, indexes, first.after, maxEntries, pace)
   const overflows = new Map<number, StoreError>()
-  for (const [i, { failed, index, records }] of run.expected.entries()) {
+  for (const [i, { failed, index, postings }] of run.expected.entries()) {
     const write = (all: Iterable<Key>, add: (tx: TxView, some: ReadonlyArray<Key>) => void) =>
       inSteps(map, all, pace, (tx, some) => {
         const isValid = builds[i]!.isValid(tx)
@@ -99,7 +99,7 @@ const buildRun = Effect.fnUntraced(function* (
         return isValid
       })
     yield* Effect.catchIf(
-      write(records, (tx, some) => index.addRecords(tx, some)),
+      write(postings, (tx, some) => index.addPostings(tx, some)),
       ({ reason }) => index.kind === "total" && reason._tag === "InvalidInput",
       (error) => Effect.sync(() => overflows.set(index.id, error))
     )
@@ -108,16 +108,16 @@ const buildRun = Effect.fnUntraced(function* (
   yield* map.operation((tx) => {
     for (const { index, isValid } of builds) {
       if (!isValid(tx)) continue
-      const stored = map.records.progressOf(tx, index)!
+      const stored = map.registry.progressOf(tx, index)!
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
         // The build has marked each duplicate, and each entry that it can't index, as pending. So there may be flaws if
         // any entry is pending.
         if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
-          map.records.amend(tx, index.id, { mayHaveFlaws: true })
+          map.registry.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)
-        map.records.setState(tx, index.id, "ready")
+        map.registry.setState(tx, index.id, "ready")
       } else if (stored.after < run.last) save({ after: run.last, count: first.count + run.count })
     }
   })

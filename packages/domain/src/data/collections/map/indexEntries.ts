@@ -27,7 +27,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
 import type { IndexedEntry } from "./IndexedEntry.ts"
-import { rangeWithin, type Witness } from "./IndexRecords.ts"
+import { rangeWithin, type Witness } from "./IndexRegistry.ts"
 
 type Index = IndexCells<any, any>
 
@@ -136,10 +136,10 @@ const readEntries = (
   let next = isStep ? itemKeys.length : firstChangedItems
   for (const [i, entrySuffix] of entrySuffixes.entries()) {
     if (i === fetched) {
-      // Fetches in growing parts. An import may have left all entries of the map pending, far more than this call
+      // Fetches in growing chunks. An import may have left all entries of the map pending, far more than this call
       // will read.
-      const part = itemKeys.slice(i, (fetched += next))
-      tx.prefetch(part, [])
+      const chunk = itemKeys.slice(i, (fetched += next))
+      tx.prefetch(chunk, [])
       next = Math.min(2 * next, maxBuildItems)
     }
     const entry = readEntry(index, tx, entrySuffix)

@@ -2,11 +2,10 @@
  * The pass over a map that builds, checks or verifies its indexes and totals (`indexBuild.ts`, `dryBuild.ts`,
  * `indexVerification.ts`). It decodes each entry once for all of them.
  *
- * An entry gives *records*: strings that say what an index must store for it. The pass gathers the records of many
- * entries in a *run*. It visits them in the order of the store, so that neighbours share a block or a page. An entry's
- * *suffix* is its key without the prefix of the map.
+ * The pass gathers the postings of many entries in a *run*. It visits them in the order of the store, so that
+ * neighbours share a block or a page. An entry's *suffix* is its key without the prefix of the map.
  *
- * An entry may change between the time it is read and the time its records are visited. For a build that does no harm:
+ * An entry may change between the time it is read and the time its postings are visited. For a build that does no harm:
  * while a generation is `building`, all writers mark their entries as pending, and set stale flags. A verification
  * reads the entry again, in a transaction, before it reports that the index lacks it.
  */
@@ -21,7 +20,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
-import type { IndexRecords } from "./IndexRecords.ts"
+import type { IndexRegistry } from "./IndexRegistry.ts"
 import { SortedRun } from "./SortedRun.ts"
 
 type Index = IndexCells<any, any>
@@ -31,7 +30,7 @@ export type Work<A> = Effect.Effect<A, StoreError, any>
 export interface Indexes {
   readonly base: Collection<any>
   readonly key: KeyOf<any>
-  readonly records: IndexRecords
+  readonly registry: IndexRegistry
   operation<A>(run: (tx: TxView) => A): Work<A>
 }
 
@@ -40,23 +39,23 @@ export type Pace = <A>(step: Work<A>) => Work<A>
 
 export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)
 
-/** Most bytes of the records of a run. */
+/** Most bytes of the postings of a run. */
 const maxRunBytes = 8 * 1024 * 1024
 
-/** Records that one transaction writes or looks for. */
-export const recordsPerStep = 1_000
+/** Postings that one transaction writes or looks for. */
+export const postingsPerStep = 1_000
 
 const readPage = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, after: Key, limit: number) => {
   const { items } = map.base
   const entries = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
   // `failed` has the suffixes of the entries whose cells this process can't compute.
-  const expected = indexes.map((index) => ({ index, records: Array<Key>(), failed: Array<Key>() }))
+  const expected = indexes.map((index) => ({ index, postings: Array<Key>(), failed: Array<Key>() }))
   for (const { key, value } of entries) {
     const entrySuffix = key.slice(items.length)
-    for (const { failed, index, records } of expected) {
+    for (const { failed, index, postings } of expected) {
       const found = index.cellsOf(tx, key, value)
       if (Result.isFailure(found)) failed.push(entrySuffix)
-      else for (const record of index.recordsOf(entrySuffix, found.success)) records.push(record)
+      else for (const posting of index.postingsOf(entrySuffix, found.success)) postings.push(posting)
     }
   }
   const last = entries.at(-1)?.key.slice(items.length) ?? after
@@ -64,7 +63,8 @@ const readPage = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, after
 }
 
 /**
- * Reads one run: about `maxEntries` entries after a suffix, which is empty at the start. Returns their records, sorted.
+ * Reads one run: about `maxEntries` entries after a suffix, which is empty at the start. Returns their postings,
+ * sorted.
  */
 export const readRun = Effect.fnUntraced(function* (
   map: Indexes,
@@ -73,16 +73,16 @@ export const readRun = Effect.fnUntraced(function* (
   maxEntries: number,
   pace: Pace
 ) {
-  const expected = indexes.map((index) => ({ index, records: new SortedRun(), failed: new SortedRun() }))
+  const expected = indexes.map((index) => ({ index, postings: new SortedRun(), failed: new SortedRun() }))
   const run = { expected, last: after, count: 0, hasMore: true }
   const nextPage = inSmallSteps(maxBuildItems, (limit) =>
     map.operation((tx) => readPage(tx, map, indexes, run.last, limit))
   )
-  const bytes = () => expected.reduce((sum, { failed, records }) => sum + failed.bytes + records.bytes, 0)
+  const bytes = () => expected.reduce((sum, { failed, postings }) => sum + failed.bytes + postings.bytes, 0)
   while (run.hasMore && run.count < maxEntries && bytes() < maxRunBytes) {
     const page = yield* pace(nextPage)
-    for (const [i, { failed, records }] of page.expected.entries()) {
-      expected[i]!.records.add(records)
+    for (const [i, { failed, postings }] of page.expected.entries()) {
+      expected[i]!.postings.add(postings)
       expected[i]!.failed.add(failed)
     }
     Object.assign(run, { count: run.count + page.count, hasMore: page.hasMore, last: page.last })
@@ -99,8 +99,8 @@ export const inSteps = Effect.fnUntraced(function* (
   pace: Pace,
   use: (tx: TxView, some: ReadonlyArray<Key>) => boolean
 ) {
-  const limits = new StepLimit(recordsPerStep)
-  for (const chunk of Iterable.chunksOf(all, recordsPerStep)) {
+  const limits = new StepLimit(postingsPerStep)
+  for (const chunk of Iterable.chunksOf(all, postingsPerStep)) {
     while (chunk.length > 0) {
       const step = (limit: number) => map.operation((tx) => (use(tx, chunk.slice(0, limit)) ? limit : undefined))
       const used = yield* pace(limits.run(step))

@@ -12,7 +12,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { dryBuild, maxListedFlaws } from "./dryBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
-import { type Declared, isDeclaredAlike, rangeWithin } from "./IndexRecords.ts"
+import { type Declared, isDeclaredAlike, rangeWithin } from "./IndexRegistry.ts"
 import { findDifferences, type Verification } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import { openCells } from "./TotalCells.ts"
@@ -53,15 +53,15 @@ const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
 
 /** Returns the generation that a declared index has or would get. */
 const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
-  const { base, key, records } = map
+  const { base, key, registry } = map
   const stored = yield* map.find(declared)
   return yield* map.operation((tx) => {
     const { code, definition, options } = declared
-    const index = stored ?? openCells(base, key, records.plan(tx, definition, code).generation, options)
-    const isReady = records.stateOf(tx, index.id) === "ready"
+    const index = stored ?? openCells(base, key, registry.plan(tx, definition, code).generation, options)
+    const isReady = registry.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
-    const hasServed = isReady && records.definitionOf(tx, index.id)?.mayHaveFlaws !== true
-    const isDoubted = isReady && records.needsVerification(tx, index.id, declared)
+    const hasServed = isReady && registry.definitionOf(tx, index.id)?.mayHaveFlaws !== true
+    const isDoubted = isReady && registry.needsVerification(tx, index.id, declared)
     return { declared, index, isReady, hasServed, isComplete, isDoubted }
   })
 })
@@ -76,7 +76,7 @@ const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
  * that release's `of`. If its own has the same fingerprint, it watches which fields that reads of `limit` entries.
  */
 const isLeftBehind = (
-  { base, records }: Indexes,
+  { base, registry }: Indexes,
   tx: TxView,
   { id, name, state }: Generation,
   own: ReadonlyArray<{ readonly declared: Declared<any, any>; readonly index: Index }>,
@@ -84,8 +84,8 @@ const isLeftBehind = (
 ): boolean => {
   const { declared, index } = own.find((each) => each.index.name === name) ?? {}
   if (state === "dropping" || index?.id === id) return false
-  const stored = records.definitionOf(tx, id)!
-  return records.migrationsAfter(tx, id).some(({ codec, isBack }) => {
+  const stored = registry.definitionOf(tx, id)!
+  return registry.migrationsAfter(tx, id).some(({ codec, isBack }) => {
     if (isBack === true) return false
     if (stored.fields !== undefined && stored.isTotal !== true) return true
     if (declared === undefined || !isDeclaredAlike(stored, declared.definition)) return true
@@ -114,7 +114,7 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   map: Indexes,
   verification: Verification<E, R>
 ): Effect.fn.Return<ReadonlyArray<IndexProblem>, StoreError | E, any> {
-  const { base, declared, records } = map
+  const { base, declared, registry } = map
   if (declared.length === 0 && base.registration.migrations.length === 0) return []
   const all = yield* Effect.forEach(declared, (each) => inspect(map, each))
   const fitting = (isWanted: (each: (typeof all)[number]) => boolean) =>
@@ -137,7 +137,7 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
     for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, hasServed })
   }
   const left = yield* inSmallSteps(maxBuildItems, (limit) =>
-    map.operation((tx) => records.list(tx).filter((each) => isLeftBehind(map, tx, each, all, limit)))
+    map.operation((tx) => registry.list(tx).filter((each) => isLeftBehind(map, tx, each, all, limit)))
   )
   return [...problems, ...left.map((generation) => leftBehind(map, generation))]
 })

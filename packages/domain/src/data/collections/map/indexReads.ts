@@ -17,13 +17,13 @@ import { type Range, readAroundGaps, type SelectedRange } from "../../schema/Key
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
-import { inPages, type RangePart } from "../base/inPages.ts"
+import { inPages, type RangeSlice } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
 import { catchUp, firstPending, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
-import { rangeWithin } from "./IndexRecords.ts"
+import { rangeWithin } from "./IndexRegistry.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { Placement } from "../base/Placement.ts"
 import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
@@ -55,7 +55,7 @@ const mayRead = (plan: Plan, cell: Key): boolean =>
 /** The plan for one page of a range. */
 interface PagePlan {
   readonly range: SelectedRange
-  readonly page: RangePart
+  readonly page: RangeSlice
   readonly cells: CellRange
   readonly further: ReadonlyArray<CellRange>
 }
@@ -97,7 +97,7 @@ export const read = <K, V, P extends Plan, A>(
     if (index === undefined) throw outdatedIndex
     if (planned?.index === index) return planned
     const plan = planOf(index)
-    const { listKey } = indexes.records
+    const { listKey } = indexes.registry
     const reads =
       "cells" in plan
         ? { keys: [listKey], ranges: [firstPending(index), plan.cells, ...(plan.further ?? [])] }
@@ -143,7 +143,7 @@ const readPage = <K, V, A>(
   label: string,
   cellsOf: (index: IndexCells<K, V>) => SelectedRange,
   run: (reading: Reading<K, V>) => A,
-  page: RangePart
+  page: RangeSlice
 ): Effect.Effect<A, StoreError, any> => {
   const planOf = (index: IndexCells<K, V>): PagePlan => {
     const range = cellsOf(index)
@@ -212,16 +212,16 @@ const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource
   base: indexes.base,
   key: indexes.key,
   labelOf: (operation) => `${name}.${operation}`,
-  readItems: (label, range, part, use) => {
+  readItems: (label, range, slice, use) => {
     const cellsOf = (index: IndexCells<K, V>) => {
-      if (label === "stream" && part.after?.startsWith(index.cells) === false) throw builtAnew(index)
+      if (label === "stream" && slice.after?.startsWith(index.cells) === false) throw builtAnew(index)
       return selectCells(index, range)
     }
-    return readPage(indexes, name, label, cellsOf, (reading) => use(reading.tx, itemsOf(matchesOf(reading))), part)
+    return readPage(indexes, name, label, cellsOf, (reading) => use(reading.tx, itemsOf(matchesOf(reading))), slice)
   },
-  readKeys: (label, range, part, use) => {
+  readKeys: (label, range, slice, use) => {
     const run = (reading: Reading<K, V>) => use(rowsOf(reading).map(({ cellKey }) => cellKey))
-    return readPage(indexes, name, label, (index) => selectCells(index, range), run, part)
+    return readPage(indexes, name, label, (index) => selectCells(index, range), run, slice)
   },
   readPage: (options, use) => {
     const planOf = (index: IndexCells<K, V>) => {

@@ -17,7 +17,7 @@ import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
 import { findProblems, type IndexProblem } from "./indexProblems.ts"
-import type { Declared } from "./IndexRecords.ts"
+import type { Declared } from "./IndexRegistry.ts"
 import { findDifferences, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
@@ -48,9 +48,9 @@ export class IndexUpkeep {
   }
 
   private listIn(tx: TxView): ReadonlyArray<StoredIndex> {
-    const { declared, records } = this.indexes
-    const used = declared.map((each) => records.find(tx, each)?.id)
-    return records.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
+    const { declared, registry } = this.indexes
+    const used = declared.map((each) => registry.find(tx, each)?.id)
+    return registry.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
       id,
       name,
       version,
@@ -58,7 +58,7 @@ export class IndexUpkeep {
       isTotal: isTotal === true,
       state,
       isUsed: used.includes(id),
-      ...(state === "building" && { indexed: records.progressOf(tx, { id, name })?.count ?? 0 })
+      ...(state === "building" && { indexed: registry.progressOf(tx, { id, name })?.count ?? 0 })
     }))
   }
 
@@ -81,8 +81,8 @@ export class IndexUpkeep {
    * replaced.
    */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
-    const { records } = this.indexes
-    return this.drop((tx, id) => records.stateOf(tx, id) === "dropping" || records.isBeforeMigration(tx, id))
+    const { registry } = this.indexes
+    return this.drop((tx, id) => registry.stateOf(tx, id) === "dropping" || registry.isBeforeMigration(tx, id))
   }
 
   private drop(
@@ -92,12 +92,12 @@ export class IndexUpkeep {
     return Effect.gen({ self: this }, function* () {
       const unused = yield* indexes.operation((tx) => {
         const found = this.listIn(tx).filter((each) => !each.isUsed && isSelected(tx, each.id))
-        for (const each of found) indexes.records.setState(tx, each.id, "dropping")
+        for (const each of found) indexes.registry.setState(tx, each.id, "dropping")
         return found
       })
       for (const each of unused) {
         const step = inSmallSteps(maxDroppedCells, (limit) =>
-          indexes.operation((tx) => indexes.records.dropStep(tx, each.id, limit))
+          indexes.operation((tx) => indexes.registry.dropStep(tx, each.id, limit))
         )
         while (!(yield* step)) yield* Effect.yieldNow
       }
@@ -145,7 +145,7 @@ export class IndexUpkeep {
       yield* this.untilReady
       yield* indexes.operation((tx) => {
         for (const { id, isUsed } of this.listIn(tx))
-          if (isUsed && !readyBefore.includes(id)) indexes.records.amend(tx, id, { mayHaveFlaws: true })
+          if (isUsed && !readyBefore.includes(id)) indexes.registry.amend(tx, id, { mayHaveFlaws: true })
       })
     })
   }
@@ -159,7 +159,7 @@ export class IndexUpkeep {
     if (indexes.declared.length === 0) return Effect.void
     const forget = indexes.operation((tx) => {
       for (const { id, isUsed } of this.listIn(tx))
-        if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
+        if (isUsed) indexes.registry.amend(tx, id, { mayHaveFlaws: undefined })
     })
     return indexes.ifAllowed(Effect.andThen(forget, this.drainPending))
   }
@@ -191,17 +191,17 @@ export class IndexUpkeep {
    * process that starts later then verifies them.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
-    const { complete, records } = this.indexes
+    const { complete, registry } = this.indexes
     const doubtEarlier = this.indexes.operation((tx) => {
       for (const { id, isUsed } of this.listIn(tx))
-        if (!isUsed && records.isBeforeMigration(tx, id)) records.amend(tx, id, { isOnTrial: true })
+        if (!isUsed && registry.isBeforeMigration(tx, id)) registry.amend(tx, id, { isOnTrial: true })
     })
     return outsideTransactions(Effect.andThen(complete, doubtEarlier))
   }
 
   /**
    * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that differ. Removes
-   * stale cells, the records of mended flaws, and the empty keys of totals.
+   * stale cells, the cells of mended flaws, and the empty keys of totals.
    */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.indexes
@@ -214,7 +214,7 @@ export class IndexUpkeep {
         )
         const doubted = yield* indexes.operation((tx) =>
           used.filter(
-            ({ id, mismatch }, i) => mismatch !== undefined || indexes.records.needsVerification(tx, id, open[i]!)
+            ({ id, mismatch }, i) => mismatch !== undefined || indexes.registry.needsVerification(tx, id, open[i]!)
           )
         )
         const found = yield* findDifferences(indexes, doubted, verification)

@@ -29,7 +29,7 @@ import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
-import { areKept, type Declared, jsonOf, jsonValue, rootsOf } from "./IndexRecords.ts"
+import { areKept, type Declared, jsonOf, jsonValue, rootsOf } from "./IndexRegistry.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
@@ -107,7 +107,7 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   { maxEntries, onIndexProgress, pace, resumeAt = [] }: Verification<E, R>
 ): Effect.fn.Return<ReadonlyMap<Index, ReadonlyArray<Key>>, StoreError | E, any> {
   const found = new Map<Index, ReadonlyArray<Key>>()
-  const isReady = (tx: TxView, { id }: Index) => map.records.stateOf(tx, id) === "ready"
+  const isReady = (tx: TxView, { id }: Index) => map.registry.stateOf(tx, id) === "ready"
   const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
   let open = yield* stillOpen
   // The checksums serve to find surplus cells. A total needs none: it has one share per entry, so it can't have too
@@ -135,8 +135,8 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   let length = onIndexProgress === undefined ? Infinity : maxBuildItems
   for (; open.length > 0 && compared < maxEntries; length *= runGrowth) {
     const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
-    for (const { failed, index, records } of run.expected) {
-      const summed = sums.get(index)?.adding(records) ?? records
+    for (const { failed, index, postings } of run.expected) {
+      const summed = sums.get(index)?.adding(postings) ?? postings
       const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
         if (!isReady(tx, index)) return false
         const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
@@ -181,7 +181,7 @@ export const codeOfIndex = ({ codec, registration }: Indexes["base"], { fields, 
   }
 }
 
-/** Changes the records of indexes, if this process may write. */
+/** Changes the registry of indexes, if this process may write. */
 const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
 
 /**
@@ -190,8 +190,8 @@ const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore
 export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<number>): Work<void> => {
   index.verified = "all"
   return tryToRecord(map, (tx) => {
-    map.records.setVerified(tx, index.id, codes)
-    if (map.records.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined) tx.delete(index.progress)
+    map.registry.setVerified(tx, index.id, codes)
+    if (map.registry.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined) tx.delete(index.progress)
   })
 }
 
@@ -204,8 +204,8 @@ const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, v
   if (wanted.length === 0) return []
   const found = yield* map.operation((tx) =>
     wanted
-      .filter(({ id }) => map.records.stateOf(tx, id) === "ready")
-      .map((index) => ({ index, isKnown: map.records.isVerifiedFor(tx, index.id, chosen.get(index)!.code) }))
+      .filter(({ id }) => map.registry.stateOf(tx, id) === "ready")
+      .map((index) => ({ index, isKnown: map.registry.isVerifiedFor(tx, index.id, chosen.get(index)!.code) }))
   )
   for (const { index, isKnown } of found) if (isKnown) index.verified = "all"
   return found.filter(({ isKnown }) => !isKnown).map(({ index }) => index)
@@ -222,7 +222,7 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
       // The sample fits, but the map has more entries. This process now begins to write to the index. Its code may
       // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
       // the next process verify it.
-      yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { isOnTrial: true }))
+      yield* tryToRecord(map, (tx) => map.registry.amend(tx, index.id, { isOnTrial: true }))
       index.verified = "sample"
     } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
     else yield* markVerified(map, index, [chosen.get(index)!.code])
@@ -240,7 +240,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
   const indexes = yield* withNewCode(map, chosen, "sample")
   const resumeAt = yield* map.operation((tx) =>
     indexes.flatMap((index) => {
-      const stored = map.records.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
+      const stored = map.registry.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
       const progress = stored && (jsonOf(stored) as Progress)
       return progress?.[0] === chosen.get(index)!.code ? [progress[1]] : []
     })
@@ -248,7 +248,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
   const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
     tryToRecord(map, (tx) => {
       const index = indexes.find((each) => each.name === name)!
-      if (map.records.stateOf(tx, index.id) !== "ready") return
+      if (map.registry.stateOf(tx, index.id) !== "ready") return
       tx.set(index.progress, jsonValue([chosen.get(index)!.code, cursor] satisfies Progress))
     })
   const found = yield* findDifferences(map, indexes, {
@@ -269,7 +269,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
  */
 const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: number, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
-  yield* tryToRecord(map, (tx) => map.records.setRefuted(tx, index.id, code, entrySuffix))
+  yield* tryToRecord(map, (tx) => map.registry.setRefuted(tx, index.id, code, entrySuffix))
   const { engine }: StoreShape = yield* map.base.store
   engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
   yield* Effect.logError(
@@ -288,19 +288,19 @@ export const replace = Effect.fnUntraced(function* (
   old: Index,
   missing: ReadonlyArray<Key>
 ): Effect.fn.Return<void, StoreError, any> {
-  const { base, key, records } = indexes
+  const { base, key, registry } = indexes
   const generation = yield* indexes.operation((tx) => {
-    if (records.stateOf(tx, old.id) !== "ready") return undefined
+    if (registry.stateOf(tx, old.id) !== "ready") return undefined
     const present = missing.slice(0, maxWitnesses).filter((each) => tx.get(base.items + each) !== undefined)
     const witnesses = present.map((entrySuffix) => witnessOf(old, tx, entrySuffix))
-    return records.replacementOf(tx, old.id) ?? records.add(tx, definition, code, { id: old.id, witnesses })
+    return registry.replacementOf(tx, old.id) ?? registry.add(tx, definition, code, { id: old.id, witnesses })
   })
   if (generation === undefined) return
   const index = openCells(base, key, generation, options)
-  if (yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))) index.verified = "all"
+  if (yield* indexes.operation((tx) => registry.isVerifiedFor(tx, index.id, code))) index.verified = "all"
   const overflow = (yield* build(indexes, [index])).get(index.id)
   if (overflow !== undefined) return yield* overflow
   yield* indexes.operation((tx) => {
-    if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")
+    if (registry.stateOf(tx, generation.id) === "ready") registry.setState(tx, old.id, "dropping")
   })
 })

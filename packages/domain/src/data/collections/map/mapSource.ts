@@ -16,7 +16,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { countWork } from "../../../stm/run/countWork.ts"
 import { despiteOutages } from "../../../stm/run/patiently.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { RangePart } from "../base/inPages.ts"
+import type { RangeSlice } from "../base/inPages.ts"
 import { liveItems, sizeUnlessExpired } from "../base/Items.ts"
 import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 import { planPage } from "./pages.ts"
@@ -24,16 +24,16 @@ import { planPage } from "./pages.ts"
 const isEmptyObject = (range: object): boolean => isPlain(range) && Object.keys(range).length === 0
 
 export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource<K, K, V> => {
-  const itemsOf = (tx: TxView, range: Range<K> | undefined, part: RangePart) =>
-    part.read(rangeOf(base.items, key, range), (cells) => liveItems(base, tx, cells))
+  const itemsOf = (tx: TxView, range: Range<K> | undefined, slice: RangeSlice) =>
+    slice.read(rangeOf(base.items, key, range), (cells) => liveItems(base, tx, cells))
   const pageSource = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items }
   return {
     base,
     key,
     labelOf: (operation) => operation,
-    readItems: (label, range, part, use) => base.operation(label, (tx) => use(tx, itemsOf(tx, range, part))),
-    readKeys: (label, range, part, use) =>
-      base.checkedOperation(label, (tx) => use(itemsOf(tx, range, part).map((item) => item.key))),
+    readItems: (label, range, slice, use) => base.operation(label, (tx) => use(tx, itemsOf(tx, range, slice))),
+    readKeys: (label, range, slice, use) =>
+      base.checkedOperation(label, (tx) => use(itemsOf(tx, range, slice).map((item) => item.key))),
     readPage: (options, use) =>
       base.operation("page", (tx) => {
         const { cells, pageOf } = planPage(pageSource, rangeOf(base.items, key, options), options)

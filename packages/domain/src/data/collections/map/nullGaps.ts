@@ -11,7 +11,7 @@ import { encodeTuplePrefix } from "../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import { type Range, rangeOf, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { rangeWithin } from "./IndexRecords.ts"
+import { rangeWithin } from "./IndexRegistry.ts"
 
 /** Returns the cells that a range of an index or a total selects. Throws like `rangeOf`. */
 export const selectCells = (index: IndexCells<any, any>, range: Range<unknown> | undefined): SelectedRange => {

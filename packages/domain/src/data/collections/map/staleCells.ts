@@ -5,8 +5,7 @@
  * - `surplusPages` finds cells without such a flag, for `indexVerification.ts`. These show that other code than this
  *   process's `of` has computed the index keys.
  *
- * A *record* is an index cell and its entry as one string. An entry's *suffix* is its key without the prefix of the
- * map.
+ * An entry's *suffix* is its key without the prefix of the map.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -56,7 +55,7 @@ const forPages = <A>(
  * it, but must decode the flagged entries.
  */
 export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index: IndexCells<any, any>, pace: Pace) {
-  const isReady = (tx: TxView) => map.records.stateOf(tx, index.id) === "ready"
+  const isReady = (tx: TxView) => map.registry.stateOf(tx, index.id) === "ready"
   // Do nothing while the index is building, because the build may still write stale cells.
   const epoch = yield* map.operation((tx) => (isReady(tx) ? tx.epoch : undefined))
   if (epoch === undefined) return
@@ -88,27 +87,27 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
 })
 
 /**
- * Compares two large sets of records in little memory. It keeps a sum of hashes for each of 65,536 groups. The caller
- * adds one set and subtracts the other. A group whose sum is not 0 then has records that are in only one of them.
+ * Compares two large sets of postings in little memory. It keeps a sum of hashes for each of 65,536 groups. The caller
+ * adds one set and subtracts the other. A group whose sum is not 0 then has postings that are in only one of them.
  */
 export class Checksums {
   private readonly sums = new Int32Array(0x10000)
 
-  add(record: Key, sign = 1): void {
-    const hash = hashOf(record)
+  add(posting: Key, sign = 1): void {
+    const hash = hashOf(posting)
     this.sums[hash >>> 16]! += sign * hash
   }
 
-  /** Adds records as they are read. */
-  *adding(records: Iterable<Key>): Iterable<Key> {
-    for (const record of records) {
-      this.add(record)
-      yield record
+  /** Adds postings as they are read. */
+  *adding(postings: Iterable<Key>): Iterable<Key> {
+    for (const posting of postings) {
+      this.add(posting)
+      yield posting
     }
   }
 
-  differsAt(record: Key): boolean {
-    return this.sums[hashOf(record) >>> 16] !== 0
+  differsAt(posting: Key): boolean {
+    return this.sums[hashOf(posting) >>> 16] !== 0
   }
 
   get differ(): boolean {
@@ -120,18 +119,18 @@ export class Checksums {
  * The FNV-1a hash. It works on the string itself, without converting it to bytes, and so is much faster than `murmur3`.
  * It is never 0.
  */
-export const hashOf = (record: Key): number => {
+export const hashOf = (posting: Key): number => {
   let hash = 0x811c9dc5
-  for (let i = 0; i < record.length; i++) hash = Math.imul(hash ^ record.charCodeAt(i), 0x01000193)
+  for (let i = 0; i < posting.length; i++) hash = Math.imul(hash ^ posting.charCodeAt(i), 0x01000193)
   return hash | 1
 }
 
-const recordOf = ({ key, value }: Item): Key => key + ownerIn(value)
+const postingOf = ({ key, value }: Item): Key => key + ownerIn(value)
 
 /**
  * Emits, page by page, the suffixes of entries that have more index cells than this process's `of` gives.
  *
- * `expected` has the checksums of the records that a pass over the map has computed. This subtracts the stored cells
+ * `expected` has the checksums of the postings that a pass over the map has computed. This subtracts the stored cells
  * from them. A group that differs proves nothing yet: the pass may have been resumed in the middle, and writers have
  * changed entries since. So the cells of such groups are then compared with their entries.
  *
@@ -146,15 +145,15 @@ export const surplusPages = (
 ) => {
   const compare = (tx: TxView, cells: ReadonlyArray<Item>) => {
     // Writers ignore a generation that is being dropped.
-    if (map.records.stateOf(tx, index.id) !== "ready") return []
+    if (map.registry.stateOf(tx, index.id) !== "ready") return []
     return index.surplusAmong(
       tx,
-      from === undefined ? cells.filter((cell) => expected.differsAt(recordOf(cell))) : cells
+      from === undefined ? cells.filter((cell) => expected.differsAt(postingOf(cell))) : cells
     )
   }
   const compared = pagesOf(map, index.cells, pace, compare, from)
   if (from !== undefined) return compared
-  const subtract = (records: ReadonlyArray<Key>) => records.forEach((record) => expected.add(record, -1))
-  const subtracted = forPages(map, index.cells, pace, (_, cells) => cells.map(recordOf), subtract)
+  const subtract = (postings: ReadonlyArray<Key>) => postings.forEach((posting) => expected.add(posting, -1))
+  const subtracted = forPages(map, index.cells, pace, (_, cells) => cells.map(postingOf), subtract)
   return Stream.unwrap(Effect.map(subtracted, () => (expected.differ ? compared : Stream.empty)))
 }

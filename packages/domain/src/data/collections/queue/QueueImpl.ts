@@ -184,8 +184,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   /**
    * Records that the caller gets these items. A newer release may have written fields that this process does not know.
-   * If the transaction then stored such an item elsewhere, these fields would be lost. `newerReads` uses this record to
-   * refuse that.
+   * If the transaction then stored such an item elsewhere, these fields would be lost. `newerReads` uses this to refuse
+   * that.
    */
   #track(tx: TxView, found: ReadonlyArray<{ readonly item: Item }>): void {
     if (newerReads.isAny)

@@ -1,6 +1,6 @@
 /**
  * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and
- * tagged unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
+ * tagged unions. It turns each node of a Schema into a few closures (`NodeCodec.ts`), and generates no code.
  *
  * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
  * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is
@@ -15,14 +15,14 @@ import { type LateEncoder, maxLateBytes, Value } from "../../../core/values/Valu
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import { codecByteOf, contentEnd, hasMetadata } from "../../../core/values/ValueMetadata.ts"
 import { mayLose } from "../readBack.ts"
-import { arrayPart } from "./arrays.ts"
-import { declaredPart, transformedPart } from "./declarations.ts"
+import { arrayCodec } from "./arrays.ts"
+import { declaredCodec, transformedCodec } from "./declarations.ts"
 import { decline } from "./decline.ts"
-import { type Part, type PartOf, readUpTo, withChecks } from "./Part.ts"
-import { primitivePart } from "./primitives.ts"
+import { type NodeCodec, type CodecOf, readUpTo, withChecks } from "./NodeCodec.ts"
+import { primitiveCodec } from "./primitives.ts"
 import { Reader } from "./Reader.ts"
-import { structPart } from "./structs.ts"
-import { unionPart } from "./unions.ts"
+import { structCodec } from "./structs.ts"
+import { unionCodec } from "./unions.ts"
 import { Writer } from "./Writer.ts"
 
 /** `SchemaBinary` begins each value with its size and this byte. */
@@ -33,9 +33,9 @@ const maxLoopBytes = 96
 
 /**
  * A small value is kept without its bytes, which are written again when a store needs them. That is cheaper only if the
- * value has at most this many strings, structs and other parts that are stored with a size.
+ * value has at most this many strings, structs and other values that are stored with a size.
  */
-const maxLateParts = 12
+const maxLateSizeCount = 12
 
 let sharedWriter: Writer | undefined
 
@@ -43,22 +43,22 @@ export class FastCodec implements LateEncoder {
   /** Returns `undefined` if any part of the Schema is not supported. `owner` is the `Codec` of the Schema. */
   static of(ast: SchemaAST.AST, owner: LateEncoder): FastCodec | undefined {
     try {
-      return mayLose(ast) ? undefined : new FastCodec(partOf(ast, "alone"), owner)
+      return mayLose(ast) ? undefined : new FastCodec(codecOf(ast, "alone"), owner)
     } catch {
       return undefined
     }
   }
 
-  private readonly part: Part
+  private readonly root: NodeCodec
   /**
    * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes
    * the cached form without a copy. So this is the owner only if readers can share that form, and else this object.
    */
   private readonly cachedBy: LateEncoder
 
-  private constructor(part: Part, owner: LateEncoder) {
-    this.part = part
-    this.cachedBy = part.handOut === undefined ? owner : this
+  private constructor(root: NodeCodec, owner: LateEncoder) {
+    this.root = root
+    this.cachedBy = root.handOut === undefined ? owner : this
   }
 
   /**
@@ -67,9 +67,9 @@ export class FastCodec implements LateEncoder {
    */
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
-      const cached = this.part.copy(input)
-      const { at: size, bytes, sizedParts } = this.write(cached, schemaNumber)
-      return typeof cached === "object" && cached !== null && size <= maxLateBytes && sizedParts <= maxLateParts
+      const cached = this.root.copy(input)
+      const { at: size, bytes, sizeCount } = this.write(cached, schemaNumber)
+      return typeof cached === "object" && cached !== null && size <= maxLateBytes && sizeCount <= maxLateSizeCount
         ? new Value(undefined, this.cachedBy, cached, schemaNumber, size)
         : new Value(bytes.slice(0, size), this.cachedBy, cached)
     } catch {
@@ -80,7 +80,7 @@ export class FastCodec implements LateEncoder {
   /** Whether a value is known to be valid. After `false`, ask the Schema. */
   accepts(input: unknown): boolean {
     try {
-      this.part.copy(input)
+      this.root.copy(input)
       return true
     } catch {
       return false
@@ -97,8 +97,8 @@ export class FastCodec implements LateEncoder {
       const end = reader.endOf(reader.varint())
       if (codecByteOf(bytes) !== codecBytes.binary || end !== contentEnd(bytes) || reader.byte() !== envelopeByte)
         return undefined
-      const cached = readUpTo(reader, end, this.part)
-      const decoded = this.part.handOut === undefined ? cached : this.part.handOut(cached)
+      const cached = readUpTo(reader, end, this.root)
+      const decoded = this.root.handOut === undefined ? cached : this.root.handOut(cached)
       value.cache(this.cachedBy, cached, hasMetadata(bytes))
       return decoded
     } catch {
@@ -110,7 +110,7 @@ export class FastCodec implements LateEncoder {
   copyOf(value: Value): unknown {
     if (value.codec !== this) return undefined
     try {
-      return this.part.handOut!(value.decoded)
+      return this.root.handOut!(value.decoded)
     } catch {
       return undefined
     }
@@ -129,37 +129,37 @@ export class FastCodec implements LateEncoder {
 
   /** Returns a writer that has the bytes of a value, until the next call. */
   private write(cached: unknown, schemaNumber: number, writer = (sharedWriter ??= new Writer(64 * 1024))): Writer {
-    writer.at = writer.sizedParts = 0
+    writer.at = writer.sizeCount = 0
     writer.byte(codecBytes.binary)
     writer.byte(schemaNumber >> 8)
     writer.byte(schemaNumber)
-    const mark = writer.beginSized()
+    const sizeAt = writer.beginSized()
     writer.byte(envelopeByte)
-    this.part.write(writer, cached)
-    writer.endSized(mark)
+    this.root.write(writer, cached)
+    writer.endSized(sizeAt)
     // If the buffer was too small, `at` says how large it must be, and the value is written again.
     return writer.at <= writer.bytes.length ? writer : this.write(cached, schemaNumber, new Writer(writer.at))
   }
 }
 
-const partOf: PartOf = (ast, position) => {
+const codecOf: CodecOf = (ast, position) => {
   if ("encodingChecks" in ast && ast.encodingChecks !== undefined) return decline()
-  if (ast.encoding === undefined) return withChecks(uncheckedPartOf(ast, position), ast)
-  return ast._tag === "Declaration" ? transformedPart(ast, position, partOf) : decline()
+  if (ast.encoding === undefined) return withChecks(uncheckedCodecOf(ast, position), ast)
+  return ast._tag === "Declaration" ? transformedCodec(ast, position, codecOf) : decline()
 }
 
-const uncheckedPartOf: PartOf = (ast, position) => {
+const uncheckedCodecOf: CodecOf = (ast, position) => {
   switch (ast._tag) {
     case "Objects":
-      return structPart(ast, position, partOf)
+      return structCodec(ast, position, codecOf)
     case "Arrays":
-      return arrayPart(ast, position, partOf)
+      return arrayCodec(ast, position, codecOf)
     case "Union":
     case "Enum":
-      return unionPart(ast, position, partOf)
+      return unionCodec(ast, position, codecOf)
     case "Declaration":
-      return declaredPart(ast, partOf)
+      return declaredCodec(ast, codecOf)
     default:
-      return primitivePart(ast)
+      return primitiveCodec(ast)
   }
 }

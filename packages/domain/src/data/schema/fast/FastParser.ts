@@ -21,7 +21,7 @@ import { copy } from "../astCopies.ts"
 import { typeIdOf } from "../keyParts.ts"
 import { functionOf } from "./declarations.ts"
 import { decline } from "./decline.ts"
-import { checksOf } from "./Part.ts"
+import { checksOf } from "./NodeCodec.ts"
 import { tagsOf } from "./structs.ts"
 import { isTaggedTuple } from "./unions.ts"
 

@@ -1,6 +1,6 @@
 /**
- * Reads the varints, numbers and strings of `SchemaBinary`, for the parts of `FastCodec.ts`. It accepts what
- * `Writer.ts` writes. For all other bytes it *declines*: it throws, and the caller falls back on `SchemaBinary`.
+ * Reads the varints, numbers and strings of `SchemaBinary`, for `FastCodec.ts`. It accepts what `Writer.ts` writes. For
+ * all other bytes it *declines*: it throws, and the caller falls back on `SchemaBinary`.
  */
 import { powers, toSigned } from "./numbers.ts"
 import { decline } from "./decline.ts"
@@ -18,8 +18,8 @@ const maxLoopBytes = 64
 const codesByLength: Array<Array<number> | undefined> = []
 
 /**
- * A position in the bytes of a value. It does not stop a part from reading beyond that part's own end. But `at` never
- * goes back, so `readUpTo` notices that afterwards, and declines.
+ * A position in the bytes of a value. It does not stop a `NodeCodec` from reading beyond the end of its own value. But
+ * `at` never goes back, so `readUpTo` notices that afterwards, and declines.
  */
 export class Reader {
   private readonly bytes: Uint8Array

@@ -43,9 +43,9 @@ export class RowTable {
       this.hasRepeat = true
       writer.varint(2 * found + 1)
     } else {
-      const mark = writer.beginSized()
+      const sizeAt = writer.beginSized()
       writer.string(text)
-      writer.endSized(mark, 2)
+      writer.endSized(sizeAt, 2)
     }
   }
 

@@ -1,6 +1,6 @@
 /**
- * Writes the varints, strings and sizes of `SchemaBinary` into a buffer, for the parts of `FastCodec.ts`. For a value
- * that it can't write, it *declines*: it throws, and the caller falls back on `SchemaBinary`.
+ * Writes the varints, strings and sizes of `SchemaBinary` into a buffer, for `FastCodec.ts`. For a value that it can't
+ * write, it *declines*: it throws, and the caller falls back on `SchemaBinary`.
  */
 import { isShortInteger, PayloadKind, powers, scaleOf, toUnsigned } from "./numbers.ts"
 import { decline } from "./decline.ts"
@@ -18,8 +18,8 @@ const maxLoopLength = 96
 export class Writer {
   readonly bytes: Uint8Array
   at = 0
-  /** Counts the strings, structs and other parts with a size. The time of writing depends mostly on their number. */
-  sizedParts = 0
+  /** Counts the strings, structs and other values with a size. The time of writing depends mostly on their number. */
+  sizeCount = 0
 
   constructor(capacityBytes: number) {
     this.bytes = new Uint8Array(capacityBytes)
@@ -94,7 +94,7 @@ export class Writer {
 
   /** Leaves one byte for the size of what follows. Pass the result to `endSized`. */
   beginSized(): number {
-    this.sizedParts++
+    this.sizeCount++
     return this.at++
   }
 
@@ -102,16 +102,16 @@ export class Writer {
    * Stores the size of what was written since `beginSized`, times `factor`. If the size needs more than the one byte
    * that was left for it, moves what was written to make room.
    */
-  endSized(mark: number, factor = 1): void {
-    const size = this.at - mark - 1
+  endSized(sizeAt: number, factor = 1): void {
+    const size = this.at - sizeAt - 1
     const code = size * factor
     if (code < 0x80) {
-      this.bytes[mark] = code
+      this.bytes[sizeAt] = code
       return
     }
     const codeBytes = Math.ceil((32 - Math.clz32(code)) / 7)
-    this.bytes.copyWithin(mark + codeBytes, mark + 1, this.at)
-    this.at = mark
+    this.bytes.copyWithin(sizeAt + codeBytes, sizeAt + 1, this.at)
+    this.at = sizeAt
     this.varint(code)
     this.at += size
   }

@@ -1,11 +1,11 @@
 /**
- * The fast codec for `Schema.Array`, `Schema.NonEmptyArray`, and tuples of a fixed length. `Part.ts` defines its terms.
+ * The fast codec for `Schema.Array`, `Schema.NonEmptyArray`, and tuples of a fixed length. `NodeCodec.ts` defines its
  * terms.
  */
 import * as SchemaAST from "effect/SchemaAST"
 import { isShortInteger, maxMantissa, NumbersMode, powers, scaleOf, toSigned, toUnsigned } from "./numbers.ts"
 import { decline } from "./decline.ts"
-import { isSharedByRows, makePart, type Part, type PartOf, type Position, readSized } from "./Part.ts"
+import { isSharedByRows, makeCodec, type NodeCodec, type CodecOf, type Position, readSized } from "./NodeCodec.ts"
 import type { Reader } from "./Reader.ts"
 import { RowTable } from "./RowTable.ts"
 import type { Writer } from "./Writer.ts"
@@ -16,30 +16,30 @@ interface Elements {
   readonly read: (reader: Reader, count: number, table: RowTable | undefined) => ReadonlyArray<unknown>
 }
 
-export const arrayPart = (ast: SchemaAST.Arrays, position: Position, partOf: PartOf): Part => {
+export const arrayCodec = (ast: SchemaAST.Arrays, position: Position, codecOf: CodecOf): NodeCodec => {
   const { elements, rest } = ast
   if (elements.some((each) => SchemaAST.isOptional(each) || SchemaAST.isOptional(SchemaAST.toEncoded(each)))) decline()
   const isTuple = rest.length === 0
   if (!isTuple && (rest.length > 1 || elements.some((each) => each !== rest[0]))) decline()
-  const parts = isTuple ? elements.map((each) => partOf(each, "alone")) : [partOf(rest[0]!, "element")]
-  const partAt = (i: number) => parts[isTuple ? i : 0]!
+  const codecs = isTuple ? elements.map((each) => codecOf(each, "alone")) : [codecOf(rest[0]!, "element")]
+  const codecAt = (i: number) => codecs[isTuple ? i : 0]!
   const isShared =
     !ast.isMutable &&
-    parts.every(({ handOut }) => handOut === undefined) &&
+    codecs.every(({ handOut }) => handOut === undefined) &&
     elements.every(({ context }) => !context?.isMutable)
   const finish = (items: ReadonlyArray<unknown>) => (isShared ? Object.freeze(items) : items)
   const checkCount = (count: number) =>
     count === elements.length || (count > elements.length && !isTuple) ? count : decline()
-  const { read, write } = elementsOf(ast, position, partAt)
+  const { read, write } = elementsOf(ast, position, codecAt)
   const handOut = (items: ReadonlyArray<unknown>) =>
     items.map((item, i) => {
-      const own = partAt(i).handOut
+      const own = codecAt(i).handOut
       return own === undefined ? item : own(item)
     })
-  return makePart("array", {
+  return makeCodec("array", {
     copy: (input) => {
       if (!Array.isArray(input)) return decline()
-      return finish(arrayOf(checkCount(input.length), (i) => partAt(i).copy(input[i])))
+      return finish(arrayOf(checkCount(input.length), (i) => codecAt(i).copy(input[i])))
     },
     write: (writer, items: ReadonlyArray<unknown>, table) => {
       if (!isTuple) writer.varint(items.length)
@@ -64,41 +64,41 @@ const arrayOf = (length: number, itemAt: (i: number) => unknown): ReadonlyArray<
 const elementsOf = (
   { elements, rest }: SchemaAST.Arrays,
   position: Position,
-  partAt: (i: number) => Part
+  codecAt: (i: number) => NodeCodec
 ): Elements => {
-  if (rest.length === 0) return oneByOne(partAt, false)
-  const part = partAt(0)
-  if (elements.length === 0 && part.layout === "number" && !part.isLiteral) return packedNumbers(part)
-  if (elements.length === 0 && position === "rowField" && isSharedByRows(part)) return sharedStrings(part)
-  return oneByOne(partAt, part.layout === "struct")
+  if (rest.length === 0) return oneByOne(codecAt, false)
+  const codec = codecAt(0)
+  if (elements.length === 0 && codec.layout === "number" && !codec.isLiteral) return packedNumbers(codec)
+  if (elements.length === 0 && position === "rowField" && isSharedByRows(codec)) return sharedStrings(codec)
+  return oneByOne(codecAt, codec.layout === "struct")
 }
 
 /** The elements of these layouts have no size before them, because their bytes tell where they end. */
-const isUnsized = ({ layout }: Part): boolean =>
+const isUnsized = ({ layout }: NodeCodec): boolean =>
   layout === "int" || layout === "boolean" || layout === "date" || layout === "null" || layout === "undefined"
 
-const oneByOne = (partAt: (i: number) => Part, areRows: boolean): Elements => ({
+const oneByOne = (codecAt: (i: number) => NodeCodec, areRows: boolean): Elements => ({
   write: (writer, items) => {
     const table = areRows ? new RowTable() : undefined
     for (let i = 0; i < items.length; i++) {
-      const part = partAt(i)
-      const mark = isUnsized(part) ? undefined : writer.beginSized()
-      part.write(writer, items[i], table)
-      if (mark !== undefined) writer.endSized(mark)
+      const codec = codecAt(i)
+      const sizeAt = isUnsized(codec) ? undefined : writer.beginSized()
+      codec.write(writer, items[i], table)
+      if (sizeAt !== undefined) writer.endSized(sizeAt)
     }
   },
   read: (reader, count) => {
     const table = areRows ? new RowTable() : undefined
     return arrayOf(count, (i) => {
-      const part = partAt(i)
-      return isUnsized(part) ? part.validate(part.read(reader, reader.at)) : readSized(reader, part, table)
+      const codec = codecAt(i)
+      return isUnsized(codec) ? codec.validate(codec.read(reader, reader.at)) : readSized(reader, codec, table)
     })
   }
 })
 
-const sharedStrings = (part: Part): Elements => ({
+const sharedStrings = (codec: NodeCodec): Elements => ({
   write: (writer, items, table) => items.forEach((text) => table!.writeString(writer, text)),
-  read: (reader, count, table) => arrayOf(count, () => part.validate(table!.readString(reader)))
+  read: (reader, count, table) => arrayOf(count, () => codec.validate(table!.readString(reader)))
 })
 
 const isShortDecimal = (n: number): boolean => (Number.isInteger(n) ? Math.abs(n) <= maxMantissa : scaleOf(n) > 0)
@@ -115,7 +115,7 @@ const readDecimal = (reader: Reader): number => {
 }
 
 /** An array of numbers begins with a byte that names one form for all of them: the shortest that fits each. */
-const packedNumbers = (part: Part): Elements => ({
+const packedNumbers = (codec: NodeCodec): Elements => ({
   write: (writer, numbers: ReadonlyArray<number>) => {
     const { decimal, float64, varint } = NumbersMode
     const mode = numbers.every(isShortInteger) ? varint : numbers.every(isShortDecimal) ? decimal : float64
@@ -131,7 +131,7 @@ const packedNumbers = (part: Part): Elements => ({
     const mode = reader.byte()
     if (mode !== varint && mode !== decimal && mode !== float64) decline()
     return arrayOf(count, () =>
-      part.validate(mode === varint ? reader.integer() : mode === decimal ? readDecimal(reader) : reader.float64())
+      codec.validate(mode === varint ? reader.integer() : mode === decimal ? readDecimal(reader) : reader.float64())
     )
   }
 })

@@ -1,5 +1,5 @@
 /**
- * The fast codec for dates, options and classes. `Part.ts` defines its terms.
+ * The fast codec for dates, options and classes. `NodeCodec.ts` defines its terms.
  *
  * Readers share a decoded value only if it is frozen. But a date can't be frozen, and Effect's types keep caches in
  * their fields. So for these types, each reader gets an object of its own.
@@ -14,7 +14,7 @@ import * as SchemaParser from "effect/SchemaParser"
 import { isClass } from "../../../core/values/Shape.ts"
 import { typeIdOf } from "../keyParts.ts"
 import { decline } from "./decline.ts"
-import { makePart, parseOptions, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
+import { makeCodec, parseOptions, type NodeCodec, type CodecOf, type Position, readUpTo } from "./NodeCodec.ts"
 
 /**
  * Returns the layout that a declared type has without a transformation. Declines all but dates, options and classes.
@@ -25,17 +25,17 @@ export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" 
   return id === "effect/schema/Option" ? "option" : isClass(ast) ? "struct" : decline()
 }
 
-/** Returns the part of a declared type without a transformation. The part does not run the node's checks. */
-export const declaredPart = (ast: SchemaAST.Declaration, partOf: PartOf): Part => {
+/** Returns the codec of a declared type without a transformation. The codec does not run the node's checks. */
+export const declaredCodec = (ast: SchemaAST.Declaration, codecOf: CodecOf): NodeCodec => {
   const layout = declaredLayoutOf(ast)
-  if (layout === "option") return optionPart(partOf(ast.typeParameters[0]!, "alone"))
+  if (layout === "option") return optionCodec(codecOf(ast.typeParameters[0]!, "alone"))
   if (layout === "struct") return decline()
   return typeIdOf(ast) === "effect/schema/Date"
-    ? datePart(
+    ? dateCodec(
         (input) => (input instanceof Date ? input.getTime() : decline()),
         (millis) => new Date(millis)
       )
-    : datePart(
+    : dateCodec(
         (input) => (DateTime.isDateTime(input) && DateTime.isUtc(input) ? input.epochMilliseconds : decline()),
         DateTime.makeUnsafe
       )
@@ -47,11 +47,11 @@ const validDate = (millis: number): Date => {
 }
 
 /**
- * Makes the part for `Date` or `DateTime.Utc`. The cached form of both is a `Date`, and not milliseconds, so that a
+ * Makes the codec for `Date` or `DateTime.Utc`. The cached form of both is a `Date`, and not milliseconds, so that a
  * union can tell it from a number.
  */
-const datePart = (millisOf: (input: unknown) => number, make: (millis: number) => unknown): Part =>
-  makePart("date", {
+const dateCodec = (millisOf: (input: unknown) => number, make: (millis: number) => unknown): NodeCodec =>
+  makeCodec("date", {
     copy: (input) => validDate(millisOf(input)),
     write: (writer, date: Date) => {
       writer.int32(date.getTime())
@@ -61,36 +61,36 @@ const datePart = (millisOf: (input: unknown) => number, make: (millis: number) =
     handOut: (date: Date) => make(date.getTime())
   })
 
-const optionPart = (part: Part): Part =>
-  makePart("option", {
-    copy: (input) => (Option.isOption(input) ? Option.map(input, part.copy) : decline()),
+const optionCodec = (codec: NodeCodec): NodeCodec =>
+  makeCodec("option", {
+    copy: (input) => (Option.isOption(input) ? Option.map(input, codec.copy) : decline()),
     write: (writer, option: Option.Option<unknown>) => {
       writer.byte(Number(Option.isSome(option)))
-      if (Option.isSome(option)) part.write(writer, option.value)
+      if (Option.isSome(option)) codec.write(writer, option.value)
     },
     read: (reader, end) => {
       const isSome = reader.byte()
-      return isSome === 0 ? Option.none() : isSome === 1 ? Option.some(readUpTo(reader, end, part)) : decline()
+      return isSome === 0 ? Option.none() : isSome === 1 ? Option.some(readUpTo(reader, end, codec)) : decline()
     },
-    handOut: (option: Option.Option<unknown>) => Option.map(option, part.handOut ?? ((shared) => shared))
+    handOut: (option: Option.Option<unknown>) => Option.map(option, codec.handOut ?? ((shared) => shared))
   })
 
 /**
- * Returns the part of a class, or of a date or an option that is stored as something else, such as `DateFromString`.
+ * Returns the codec of a class, or of a date or an option that is stored as something else, such as `DateFromString`.
  * Its cached form is that of the encoded side, so the transformation and the node's checks run for each reader.
  */
-export const transformedPart = (ast: SchemaAST.Declaration, position: Position, partOf: PartOf): Part => {
+export const transformedCodec = (ast: SchemaAST.Declaration, position: Position, codecOf: CodecOf): NodeCodec => {
   const [{ to, transformation }, ...further] = ast.encoding!
   if (further.length > 0 || transformation._tag !== "Transformation") return decline()
   // `parse` below would also run the transformations inside an option, so an option that has any is declined.
   if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some((each) => SchemaAST.toType(each) !== each))
     decline()
-  const part = partOf(to, position)
+  const codec = codecOf(to, position)
   const parse = SchemaParser.decodeUnknownSync(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)))
   const [decode, encode] = [functionOf(transformation.decode), functionOf(transformation.encode)]
-  const { copy, handOut } = part
+  const { copy, handOut } = codec
   return {
-    ...part,
+    ...codec,
     copy: (input) => copy(encode(parse(input))),
     handOut: (cached) => parse(decode(handOut === undefined ? cached : handOut(cached)))
   }

@@ -1,7 +1,7 @@
 /** Validates primitives and keys without Effect's parser, which takes four times as long. */
 import * as SchemaAST from "effect/SchemaAST"
 import { fixedWidthOf } from "../../../core/values/Shape.ts"
-import { checksOf } from "./Part.ts"
+import { checksOf } from "./NodeCodec.ts"
 
 const types: Partial<Record<SchemaAST.AST["_tag"], string>> = { String: "string", Number: "number", Boolean: "boolean" }
 
@@ -35,7 +35,7 @@ export const quickKeyOf = (ast: SchemaAST.AST): ((input: unknown) => unknown) | 
   if (tests.includes(undefined) || (ast.checks ?? ast.encodingChecks ?? ast.encoding) !== undefined) return undefined
   return (input) => {
     if (!Array.isArray(input) || input.length !== tests.length) return undefined
-    const parts: ReadonlyArray<unknown> = [...input]
-    return tests.every((test, i) => test!(parts[i])) ? parts : undefined
+    const elements: ReadonlyArray<unknown> = [...input]
+    return tests.every((test, i) => test!(elements[i])) ? elements : undefined
   }
 }

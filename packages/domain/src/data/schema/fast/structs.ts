@@ -1,5 +1,5 @@
 /**
- * The fast codec for a struct: on its own, as a member of a union, or as a row of an array. `Part.ts` defines its
+ * The fast codec for a struct: on its own, as a member of a union, or as a row of an array. `NodeCodec.ts` defines its
  * terms.
  */
 import { hash32 } from "effect/encoding/Fnv1a"
@@ -7,7 +7,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import { fieldIdKey } from "../../../core/values/Shape.ts"
 import { PayloadKind } from "./numbers.ts"
 import { decline } from "./decline.ts"
-import { isSharedByRows, makePart, type Part, type PartOf, type Position, readSized, readUpTo } from "./Part.ts"
+import { isSharedByRows, makeCodec, type NodeCodec, type CodecOf, type Position, readSized, readUpTo } from "./NodeCodec.ts"
 import type { Reader } from "./Reader.ts"
 import { varintOf, type Writer } from "./Writer.ts"
 
@@ -25,7 +25,7 @@ interface Field {
    * that a value has is its *mask*.
    */
   readonly bit: number
-  readonly part: Part
+  readonly codec: NodeCodec
 }
 
 /** Most optional fields of a struct. With more, a mask would not be a safe integer. */
@@ -59,16 +59,16 @@ export const tagsOf = (ast: SchemaAST.AST): ReadonlyMap<PropertyKey, SchemaAST.L
   )
 }
 
-export const structPart = (ast: SchemaAST.Objects, position: Position, partOf: PartOf): Part => {
-  const fields = fieldsOf(ast, position === "element", partOf)
-  const unshared = fields.filter(({ part }) => part.handOut !== undefined)
+export const structCodec = (ast: SchemaAST.Objects, position: Position, codecOf: CodecOf): NodeCodec => {
+  const fields = fieldsOf(ast, position === "element", codecOf)
+  const unshared = fields.filter(({ codec }) => codec.handOut !== undefined)
   const isShared = unshared.length === 0 && ast.propertySignatures.every(({ type }) => !type.context?.isMutable)
   const make = makerOf(fields, isShared)
   const handOut = (cached: Struct) => {
     const own = { ...cached }
-    for (const { name, part } of unshared) {
+    for (const { name, codec } of unshared) {
       const value = fieldOf(cached, name)
-      if (value !== absent) own[name] = part.handOut!(value)
+      if (value !== absent) own[name] = codec.handOut!(value)
     }
     return own
   }
@@ -77,10 +77,10 @@ export const structPart = (ast: SchemaAST.Objects, position: Position, partOf: P
       ? asRow(fields, make)
       : asTaggedFields(fields, make, position === "member" ? tagsOf(ast) : new Map())
   const copy = (input: unknown) => make(copyFields(fields, input))
-  return makePart("struct", { copy, write, read, handOut: isShared ? undefined : handOut })
+  return makeCodec("struct", { copy, write, read, handOut: isShared ? undefined : handOut })
 }
 
-const fieldsOf = (ast: SchemaAST.Objects, isRow: boolean, partOf: PartOf): ReadonlyArray<Field> => {
+const fieldsOf = (ast: SchemaAST.Objects, isRow: boolean, codecOf: CodecOf): ReadonlyArray<Field> => {
   // A struct without fields accepts all values but `null` and `undefined`.
   if (ast.indexSignatures.length > 0 || ast.propertySignatures.length === 0) return decline()
   let optionalFields = 0
@@ -91,8 +91,8 @@ const fieldsOf = (ast: SchemaAST.Objects, isRow: boolean, partOf: PartOf): Reado
     if (isOptional !== SchemaAST.isOptional(type) || (isOptional && optionalFields === maxOptionalFields)) decline()
     const id = (annotations?.[fieldIdKey] as number | undefined) ?? hash32(name)
     const bit = isOptional ? 2 ** optionalFields++ : 0
-    const part = partOf(type, isRow ? "rowField" : "alone")
-    return { name, index, id, prefix: varintOf(isRow ? id : 8 * id), bit, part }
+    const codec = codecOf(type, isRow ? "rowField" : "alone")
+    return { name, index, id, prefix: varintOf(isRow ? id : 8 * id), bit, codec }
   })
 }
 
@@ -135,7 +135,7 @@ const copyFields = (fields: ReadonlyArray<Field>, input: unknown): ReadonlyArray
     const value = fieldOf(input as Struct, field.name)
     if (value === absent) return absentIfOptional(field)
     // Whether Effect accepts an inherited field depends on the rest of the Schema. So that case is declined.
-    return mayInherit && !Object.hasOwn(input, field.name) ? decline() : field.part.copy(value)
+    return mayInherit && !Object.hasOwn(input, field.name) ? decline() : field.codec.copy(value)
   })
 }
 
@@ -149,17 +149,17 @@ const asTaggedFields = (
   fields: ReadonlyArray<Field>,
   make: Maker,
   omitted: ReadonlyMap<PropertyKey, unknown>
-): Pick<Part, "write" | "read"> => {
+): Pick<NodeCodec, "write" | "read"> => {
   const stored = inOrderOfIds(fields).filter(({ name }) => !omitted.has(name))
   const known = fields.map(({ name }) => omitted.get(name))
   return {
     write: (writer, struct: Struct) => {
-      for (const { name, part, prefix } of stored) {
+      for (const { name, codec, prefix } of stored) {
         const value = fieldOf(struct, name)
         if (value === absent) continue
         const tagAt = writer.at
         writer.append(prefix)
-        const kind = writePayload(writer, part, value)
+        const kind = writePayload(writer, codec, value)
         writer.bytes[tagAt] = prefix[0]! | kind
       }
     },
@@ -167,7 +167,7 @@ const asTaggedFields = (
       const values = known.slice()
       for (const field of stored) {
         const kind = reader.skipIfNext(field.prefix, end, 7)
-        values[field.index] = kind < 0 ? absentIfOptional(field) : readPayload(reader, field.part, kind)
+        values[field.index] = kind < 0 ? absentIfOptional(field) : readPayload(reader, field.codec, kind)
       }
       return make(values)
     }
@@ -177,29 +177,29 @@ const asTaggedFields = (
 /**
  * Writes the value of a field, and returns its `PayloadKind`. A boolean needs no bytes, because the kind says it all.
  */
-const writePayload = (writer: Writer, part: Part, value: unknown): number => {
-  if (part.layout === "boolean") return value === true ? PayloadKind.true : PayloadKind.false
-  if (part.layout === "number") return writer.number(value as number)
-  if (part.layout === "int") {
+const writePayload = (writer: Writer, codec: NodeCodec, value: unknown): number => {
+  if (codec.layout === "boolean") return value === true ? PayloadKind.true : PayloadKind.false
+  if (codec.layout === "number") return writer.number(value as number)
+  if (codec.layout === "int") {
     writer.integer(value as number)
     return PayloadKind.varint
   }
-  const mark = writer.beginSized()
-  part.write(writer, value)
-  writer.endSized(mark)
+  const sizeAt = writer.beginSized()
+  codec.write(writer, value)
+  writer.endSized(sizeAt)
   return PayloadKind.sized
 }
 
-const readPayload = (reader: Reader, part: Part, kind: number): unknown => {
-  switch (part.layout) {
+const readPayload = (reader: Reader, codec: NodeCodec, kind: number): unknown => {
+  switch (codec.layout) {
     case "boolean":
-      return part.validate(kind === PayloadKind.true || (kind !== PayloadKind.false && decline()))
+      return codec.validate(kind === PayloadKind.true || (kind !== PayloadKind.false && decline()))
     case "int":
-      return part.validate(kind === PayloadKind.varint ? reader.integer() : decline())
+      return codec.validate(kind === PayloadKind.varint ? reader.integer() : decline())
     case "number":
-      return part.validate(readNumber(reader, kind))
+      return codec.validate(readNumber(reader, kind))
     default:
-      return kind === PayloadKind.sized ? readSized(reader, part) : decline()
+      return kind === PayloadKind.sized ? readSized(reader, codec) : decline()
   }
 }
 
@@ -214,7 +214,7 @@ const readNumber = (reader: Reader, kind: number): number => {
  * it begins with a number that refers to an earlier row with the same fields, and leaves out the ids. `table` remembers
  * the masks of those earlier rows.
  */
-const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | "read"> => {
+const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<NodeCodec, "write" | "read"> => {
   const stored = inOrderOfIds(fields)
   const optional = fields.filter(({ bit }) => bit !== 0)
   const isShort = fields.length <= maxShortRowFields
@@ -225,16 +225,16 @@ const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | 
       for (const { bit, name } of optional) if (fieldOf(row, name) !== absent) mask += bit
       const earlier = isShort ? table!.findOrAdd(mask) + 1 : 0
       writer.varint(earlier)
-      for (const { index, name, part, prefix } of stored) {
+      for (const { index, name, codec, prefix } of stored) {
         const value = fieldOf(row, name)
         if (value === absent) continue
         if (earlier === 0) writer.append(prefix)
-        if (isSharedByRows(part)) table!.ofField(index).writeString(writer, value as string)
+        if (isSharedByRows(codec)) table!.ofField(index).writeString(writer, value as string)
         else {
-          const mark = writer.beginSized()
-          part.write(writer, value, part.layout === "array" ? table!.ofField(index) : undefined)
+          const sizeAt = writer.beginSized()
+          codec.write(writer, value, codec.layout === "array" ? table!.ofField(index) : undefined)
           // In a row, sizes are stored doubled, because an odd number refers to an earlier string.
-          writer.endSized(mark, 2)
+          writer.endSized(sizeAt, 2)
         }
       }
     },
@@ -244,19 +244,19 @@ const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | 
       const values = unknown.slice()
       let mask = 0
       for (const field of stored) {
-        const { bit, index, part, prefix } = field
+        const { bit, index, codec, prefix } = field
         if (earlier === 0 ? reader.skipIfNext(prefix, end, 0) < 0 : (earlierMask & bit) !== bit) {
           values[index] = absentIfOptional(field)
           continue
         }
         mask += bit
-        values[index] = isSharedByRows(part)
-          ? part.validate(table!.ofField(index).readString(reader))
+        values[index] = isSharedByRows(codec)
+          ? codec.validate(table!.ofField(index).readString(reader))
           : readUpTo(
               reader,
               reader.endOf(reader.varint() / 2),
-              part,
-              part.layout === "array" ? table!.ofField(index) : undefined
+              codec,
+              codec.layout === "array" ? table!.ofField(index) : undefined
             )
       }
       if (earlier === 0 && isShort) table!.values.push(mask)

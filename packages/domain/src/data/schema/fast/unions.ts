@@ -1,5 +1,5 @@
 /**
- * The fast codec for unions. `Part.ts` defines its terms.
+ * The fast codec for unions. `NodeCodec.ts` defines its terms.
  *
  * Effect tries the members in order, and takes the first that accepts a value. This codec tries none: it picks the only
  * member that could accept the value. It does that by the value's type, and among structs by a *tag*: a required field
@@ -11,8 +11,8 @@ import * as Option from "effect/Option"
 import * as SchemaAST from "effect/SchemaAST"
 import { declaredLayoutOf } from "./declarations.ts"
 import { decline } from "./decline.ts"
-import { type Layout, makePart, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
-import { literalsPart } from "./primitives.ts"
+import { type Layout, makeCodec, type NodeCodec, type CodecOf, type Position, readUpTo } from "./NodeCodec.ts"
+import { literalsCodec } from "./primitives.ts"
 import { tagsOf } from "./structs.ts"
 
 type AST = SchemaAST.AST
@@ -47,7 +47,7 @@ const selectorOf = (value: unknown): number | undefined => {
 }
 
 interface Member {
-  readonly part: Part
+  readonly codec: NodeCodec
   /**
    * What `selectorOf` returns for the member's cached forms, and for the values that the application passes in. The two
    * differ if the member has a transformation.
@@ -58,40 +58,40 @@ interface Member {
   readonly tagsHash: number
 }
 
-export const unionPart = (ast: SchemaAST.Union | SchemaAST.Enum, position: Position, partOf: PartOf): Part => {
+export const unionCodec = (ast: SchemaAST.Union | SchemaAST.Enum, position: Position, codecOf: CodecOf): NodeCodec => {
   const nodes = [...new Set(nodesOf(ast))]
   const literals = Map.groupBy(
     nodes.filter(isBareLiteral).map(({ literal }) => literal),
     (literal) => typeof literal
   )
   const others = nodes.filter((node) => !isBareLiteral(node))
-  const members = Array.from(literals.values(), (same) => memberOf(literalsPart(same)))
+  const members = Array.from(literals.values(), (same) => memberOf(literalsCodec(same)))
   // A single member without tags has no selector.
-  if (members.length === 1 && others.length === 0) return members[0]!.part
+  if (members.length === 1 && others.length === 0) return members[0]!.codec
   if (members.length === 0 && others.length === 1 && tagsOf(others[0]!).size === 0 && !isTaggedTuple(others[0]!))
-    return partOf(others[0]!, position)
-  for (const node of others) members.push(memberOf(partOf(node, "member"), node))
+    return codecOf(others[0]!, position)
+  for (const node of others) members.push(memberOf(codecOf(node, "member"), node))
   const [ofInput, ofCached] = [chooserOf(members, "inputSelector"), chooserOf(members, "selector")]
   const bySelector = new Map(members.filter(({ tags }) => tags.size === 0).map((each) => [each.selector, each]))
   const byHash = new Map(members.filter(({ tags }) => tags.size > 0).map((each) => [each.tagsHash, each]))
   const handOut = (cached: unknown) => {
-    const own = ofCached(cached).part.handOut
+    const own = ofCached(cached).codec.handOut
     return own === undefined ? cached : own(cached)
   }
-  return makePart("union", {
-    copy: (input) => ofInput(input).part.copy(input),
+  return makeCodec("union", {
+    copy: (input) => ofInput(input).codec.copy(input),
     write: (writer, cached) => {
-      const { part, selector, tags, tagsHash } = ofCached(cached)
+      const { codec, selector, tags, tagsHash } = ofCached(cached)
       writer.byte(tags.size === 0 ? selector : taggedSelector)
       if (tags.size > 0) writer.int32(tagsHash)
-      part.write(writer, cached)
+      codec.write(writer, cached)
     },
     read: (reader, end) => {
       const selector = reader.byte()
       const member = selector === taggedSelector ? byHash.get(reader.int32()) : bySelector.get(selector)
-      return readUpTo(reader, end, (member ?? decline()).part)
+      return readUpTo(reader, end, (member ?? decline()).codec)
     },
-    handOut: members.every(({ part }) => part.handOut === undefined) ? undefined : handOut
+    handOut: members.every(({ codec }) => codec.handOut === undefined) ? undefined : handOut
   })
 }
 
@@ -116,13 +116,13 @@ const nodesOf = (ast: SchemaAST.Union | SchemaAST.Enum): ReadonlyArray<AST> => {
   })
 }
 
-const memberOf = (part: Part, ast?: AST): Member => {
+const memberOf = (codec: NodeCodec, ast?: AST): Member => {
   if (ast !== undefined && isTaggedTuple(ast)) decline()
-  const selector = selectors[part.layout] ?? decline()
+  const selector = selectors[codec.layout] ?? decline()
   const inputSelector = ast?._tag === "Declaration" ? selectors[declaredLayoutOf(ast)]! : selector
   if ((selector === selectors.struct) !== (inputSelector === selectors.struct)) decline()
   const tags: Tags = ast === undefined ? new Map() : tagsOf(ast)
-  return { part, selector, inputSelector, tags, tagsHash: hashOf(tags) }
+  return { codec, selector, inputSelector, tags, tagsHash: hashOf(tags) }
 }
 
 /** Returns a function that finds the only member that may accept a value. */

@@ -3,7 +3,7 @@
  *
  * `Schema.toCodecJson` writes bigints, bytes and dates as strings, and `undefined` as `null`. In a union, the first
  * member that fits then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that would
- * be ambiguous. There it adds a mark that names the member: `{"$weft":"bigint","value":"7"}`.
+ * be ambiguous. There it adds a type tag that names the member: `{"$weft":"bigint","value":"7"}`.
  *
  * It does so by rewriting the Schema. Effect still validates, converts and words the errors.
  */
@@ -14,7 +14,7 @@ import * as SchemaTransformation from "effect/SchemaTransformation"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import { changed, copy, mapOrSame } from "../astCopies.ts"
 import { secretsOf } from "../redacted.ts"
-import { type Form, formsOf, isMistakenFor, markForm, markKey } from "./forms.ts"
+import { type Form, formsOf, isMistakenFor, typeTagForm, typeTagKey } from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
 import { zonedJson } from "./zonedJson.ts"
 
@@ -35,7 +35,7 @@ export type JsonCodec<S extends Schema.Constraint> = Schema.Codec<
 export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forText)
 
 /**
- * Like `of`, for JSON that is stored without its Schema. It also marks bigints, dates and the like outside of unions.
+ * Like `of`, for JSON that is stored without its Schema. It also tags bigints, dates and the like outside of unions.
  * So the JSON keeps its meaning when the Schema gains a member. JSON with secrets gets a label that says where they
  * are, so that tools can hide them. Any Schema reads it with and without that label.
  */
@@ -91,7 +91,7 @@ class Rewriter {
       return link === last ? ast : copy(ast, { encoding: [...ast.encoding.slice(0, -1), link] })
     }
     if (isUntyped(ast)) return encodedAs(ast, Schema.Json.ast, unknownFromJson)
-    if (this.purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
+    if (this.purpose === "storage" && isDisguised(ast)) return withTypeTag(ast, nameOf(ast))
     switch (ast._tag) {
       case "Number":
         return encodedAs(ast, NumberJson.ast, numberFromJson)
@@ -134,8 +134,8 @@ class Rewriter {
     if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
       return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
     }
-    // A declared type of the user's own may encode to a union, which may need marks. So its encoded side is rewritten,
-    // too.
+    // A declared type of the user's own may encode to a union, which may need type tags. So its encoded side is
+    // rewritten, too.
     const linkOf = ast.annotations?.["toCodecJson"] ?? ast.annotations?.["toCodec"]
     const link: SchemaAST.Link | undefined = typeof linkOf === "function" ? linkOf([]) : undefined
     return link === undefined ? ast : copy(ast, { encoding: [this.link(link)] })
@@ -145,11 +145,11 @@ class Rewriter {
     const given = membersOf(ast, new Set())
     const hasStrings = given.some((member) => !isNumber(member) && formsOf(member).some(isString))
     // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
-    // a member of their own, which gets a mark.
+    // a member of their own, which gets a type tag.
     const members = hasStrings ? given.flatMap(splitNumber) : given
     const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isDisguised(member))
-    // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a mark. A
-    // *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
+    // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a type
+    // tag. A *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
     if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
     const names: Array<string> = []
@@ -158,7 +158,7 @@ class Rewriter {
       const name = nameOf(member)
       const earlier = names.filter((each) => each === name).length
       names.push(name)
-      return marked(
+      return withTypeTag(
         isDisguised(member) ? member : this.rewrite(member),
         earlier === 0 ? name : `${name} ${earlier + 1}`
       )
@@ -198,11 +198,11 @@ const dateInUtc = (ast: AST): AST | undefined => {
 }
 
 /**
- * Returns the members of a union that need a mark. A member whose values are their own JSON never gets one. Any other
- * member gets a mark if its JSON could be taken for that of a member without a mark.
+ * Returns the members of a union that need a type tag. A member whose values are their own JSON never gets one. Any
+ * other member gets a type tag if its JSON could be taken for that of an untagged member.
  */
-const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysMarked: (member: AST) => boolean): ReadonlySet<AST> => {
-  const ambiguous = new Set(members.filter(isAlwaysMarked))
+const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) => boolean): ReadonlySet<AST> => {
+  const ambiguous = new Set(members.filter(isAlwaysTagged))
   const plain = members.filter(isNative).flatMap((member) => (isNumber(member) ? [] : formsOf(member)))
   if (members.some(isNumber)) plain.push({ type: "number" })
   const others = members.filter((member) => !isNative(member) && !ambiguous.has(member))
@@ -213,9 +213,9 @@ const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysMarked: (member: AST) 
     else plain.push(...forms)
   }
   if (ambiguous.size === 0) return ambiguous
-  // Once the union has marks, the JSON of a record could be taken for a mark. Such a member needs a mark itself.
-  const looksMarked = (forms: ReadonlyArray<Form>) => overlap(forms, [markForm]) || overlap([markForm], forms)
-  return new Set([...ambiguous, ...others.filter((member) => looksMarked(formsOf(member)))])
+  // Once the union has type tags, the JSON of a record could be taken for one. Such a member needs a type tag itself.
+  const looksTagged = (forms: ReadonlyArray<Form>) => overlap(forms, [typeTagForm]) || overlap([typeTagForm], forms)
+  return new Set([...ambiguous, ...others.filter((member) => looksTagged(formsOf(member)))])
 }
 
 /**
@@ -304,7 +304,7 @@ const isDisguised = (ast: AST): boolean =>
   formsOf(ast).every(({ type }) => type === "string" || type === "null")
 
 /**
- * Returns the name in the mark of a member. It does not depend on the other members. If two have the same name,
+ * Returns the name in the type tag of a member. It does not depend on the other members. If two have the same name,
  * `Rewriter.union` numbers them.
  */
 const nameOf = (ast: AST): string => {
@@ -329,14 +329,14 @@ const nameOf = (ast: AST): string => {
 }
 
 /** Encodes a value as `{ $weft: name, value }`. */
-const marked = (ast: AST, name: string): AST => {
+const withTypeTag = (ast: AST, name: string): AST => {
   const value = Schema.make<Schema.Top>(copy(withExactZone(ast), { context: undefined }))
   return encodedAs(
     SchemaAST.toType(ast),
-    Schema.Struct({ [markKey]: Schema.Literal(name), value }).ast,
+    Schema.Struct({ [typeTagKey]: Schema.Literal(name), value }).ast,
     SchemaTransformation.transform<unknown, { readonly value: unknown }>({
       decode: ({ value }) => value,
-      encode: (value) => ({ [markKey]: name, value })
+      encode: (value) => ({ [typeTagKey]: name, value })
     })
   )
 }

@@ -1,12 +1,12 @@
 /**
  * Finds out what the JSON of a Schema looks like from outside, and whether two members of a union can look the same.
- * `JsonCodec.ts` gives such a member a *mark*: it wraps its JSON as `{ $weft: name, value }`.
+ * `JsonCodec.ts` gives such a member a type tag, by wrapping its JSON as `{ $weft: name, value }`.
  */
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /** The property by which an object names the type of its `value`. */
-export const markKey = "$weft"
+export const typeTagKey = "$weft"
 
 /** One way in which the JSON of a Schema can look. */
 export interface Form {
@@ -25,15 +25,15 @@ interface Field {
 
 const anyField: Field = { isRequired: true, literals: undefined }
 
-export const markForm: Form = { type: "object", fields: new Map([markKey, "value"].map((key) => [key, anyField])) }
+export const typeTagForm: Form = { type: "object", fields: new Map([typeTagKey, "value"].map((key) => [key, anyField])) }
 
 /** The forms of the JSON of a Schema. */
 export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {
   const forms = formsOfJson(SchemaAST.toEncoded(Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast), new Set())
   // If two forms have the same type, such as two kinds of string, the Schema contains a union whose members may get
-  // marks. Its JSON can then also look like a mark, so that form is added.
-  const mayHaveMarks = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
-  return mayHaveMarks && forms.some(({ type }) => type !== "object") ? [...forms, markForm] : forms
+  // type tags. Its JSON can then also look like a type tag, so that form is added.
+  const mayHaveTypeTags = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
+  return mayHaveTypeTags && forms.some(({ type }) => type !== "object") ? [...forms, typeTagForm] : forms
 }
 
 const formsOfJson = (ast: SchemaAST.AST, seen: Set<SchemaAST.AST>): ReadonlyArray<Form> => {
@@ -83,7 +83,7 @@ const literalsOf = (ast: SchemaAST.AST): ReadonlyArray<unknown> | undefined => {
 
 /**
  * Whether JSON of the form `written` may be accepted as the form `read`. Returns `true` if in doubt, which only costs a
- * needless mark.
+ * needless type tag.
  */
 export const isMistakenFor = (written: Form, read: Form): boolean => {
   if (written.type === "any" || read.type === "any") return true

@@ -1,15 +1,15 @@
 /**
  * Converts a value without a Schema (`Schema.Unknown`) to JSON and back. JSON stays as it is. `undefined`, bigints,
- * dates, bytes and the numbers that JSON lacks get a *mark*, as in `JsonCodec.ts`: `{ $weft: name, value }`. Everything
- * else is refused, such as a `Map` or a function.
+ * dates, bytes and the numbers that JSON lacks get a type tag, as in `JsonCodec.ts`. Everything else is refused, such
+ * as a `Map` or a function.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaIssue from "effect/SchemaIssue"
 import * as SchemaTransformation from "effect/SchemaTransformation"
-import { markKey } from "./forms.ts"
+import { typeTagKey } from "./forms.ts"
 
-const mark = (name: string, value: Schema.Json): Schema.Json => ({ [markKey]: name, value })
+const withTypeTag = (name: string, value: Schema.Json): Schema.Json => ({ [typeTagKey]: name, value })
 
 const [bigints, dates, bytes] = [Schema.BigInt, Schema.Date, Schema.Uint8Array].map((schema) => {
   const codec = Schema.toCodecJson(schema)
@@ -26,12 +26,12 @@ const mapFields = <A>(value: object, f: (field: any) => A): Record<string, A> =>
 
 const toJson = (value: unknown, ancestors: Set<unknown>): Schema.Json => {
   if (value === null || typeof value === "string" || typeof value === "boolean") return value
-  if (value === undefined) return mark("undefined", null)
-  if (typeof value === "bigint") return mark("bigint", bigints!.encode(value))
-  if (Object.is(value, -0)) return mark("number", "-0")
-  if (typeof value === "number") return Number.isFinite(value) ? value : mark("number", String(value))
-  if (value instanceof Date) return mark("Date", dates!.encode(value))
-  if (value instanceof Uint8Array) return mark("Uint8Array", bytes!.encode(value))
+  if (value === undefined) return withTypeTag("undefined", null)
+  if (typeof value === "bigint") return withTypeTag("bigint", bigints!.encode(value))
+  if (Object.is(value, -0)) return withTypeTag("number", "-0")
+  if (typeof value === "number") return Number.isFinite(value) ? value : withTypeTag("number", String(value))
+  if (value instanceof Date) return withTypeTag("Date", dates!.encode(value))
+  if (value instanceof Uint8Array) return withTypeTag("Uint8Array", bytes!.encode(value))
   if (typeof value !== "object" || !(Array.isArray(value) || isPlain(value))) {
     const type = typeof value === "object" ? value.constructor?.name : typeof value
     throw new TypeError(`JSON can't hold a ${type}. Give it a Schema`)
@@ -41,21 +41,21 @@ const toJson = (value: unknown, ancestors: Set<unknown>): Schema.Json => {
   const inner = (each: unknown) => toJson(each, ancestors)
   const json = Array.isArray(value) ? Array.from(value, inner) : mapFields(value, inner)
   ancestors.delete(value)
-  return Object.hasOwn(json, markKey) ? mark("literal", json) : json
+  return Object.hasOwn(json, typeTagKey) ? withTypeTag("literal", json) : json
 }
 
 const fromJson = (json: Schema.Json): unknown => {
   if (typeof json !== "object" || json === null) return json
   if (Array.isArray(json)) return json.map(fromJson)
-  if (!Object.hasOwn(json, markKey)) return mapFields(json, fromJson)
-  const { [markKey]: name, value } = json as Schema.JsonObject
+  if (!Object.hasOwn(json, typeTagKey)) return mapFields(json, fromJson)
+  const { [typeTagKey]: name, value } = json as Schema.JsonObject
   if (name === "undefined") return undefined
   if (name === "bigint") return bigints!.decode(value)
   if (name === "Date") return dates!.decode(value)
   if (name === "Uint8Array") return bytes!.decode(value)
   if (name === "number" && ["NaN", "Infinity", "-Infinity", "-0"].includes(value as string)) return Number(value)
   if (name === "literal" && typeof value === "object" && value !== null) return mapFields(value, fromJson)
-  throw new TypeError(`The mark ${JSON.stringify(name)} is unknown, or does not fit its value`)
+  throw new TypeError(`The type tag ${JSON.stringify(name)} is unknown, or does not fit its value`)
 }
 
 /**

@@ -6,26 +6,26 @@
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import type { Shape } from "../../../core/values/Shape.ts"
 import { isFenced } from "../../../data/schema/revision.ts"
-import { readStored, type SchemaRecord } from "../../../data/schema/SchemaRecords.ts"
+import { readStored, type RegisteredSchema } from "../../../data/schema/SchemaCells.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 
 export const fingerprintOf = (shape: Shape): number => murmur3(JSON.stringify(shape))
 
-export const fingerprintOfRecord = ({ text }: SchemaRecord): number => fingerprintOf(JSON.parse(text).value ?? null)
+export const fingerprintOfRegistered = ({ text }: RegisteredSchema): number => fingerprintOf(JSON.parse(text).value ?? null)
 
 /**
  * Returns the numbers of the Schemas under which a queue may still get values, by their fingerprints. `fenced`: `migrate`
  * has converted the values of that Schema, so a further one needs its migration.
  */
 export const schemasInUse = (tx: TxView, queue: string): ReadonlyMap<number, number | "fenced"> => {
-  const { history, records } = readStored(tx, queue)
+  const { history, registered } = readStored(tx, queue)
   const schemas = new Map<number, number | "fenced">()
-  for (const record of records) {
-    const { number, text } = record
+  for (const schema of registered) {
+    const { number, text } = schema
     if (history.isDropping || history.dropped.includes(number) || JSON.parse(text).kind !== "DJobs") continue
     // A SQL transaction may commit its row after `migrate` has retired the Schema. The value keeps that Schema, because
     // another one could lose a field of it.
-    schemas.set(fingerprintOfRecord(record), isFenced(history, number) ? "fenced" : number)
+    schemas.set(fingerprintOfRegistered(schema), isFenced(history, number) ? "fenced" : number)
   }
   return schemas
 }

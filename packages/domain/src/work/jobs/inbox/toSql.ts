@@ -11,7 +11,7 @@ import type { JobQueue } from "../operations/JobQueue.ts"
 import { invalidJobInput, tagOf } from "../stored/newJob.ts"
 import type { AddOptions, SqlCall } from "../types/AddTypes.ts"
 import { encodeOptions, type RowCodec } from "./RowCodec.ts"
-import { fingerprintOfRecord } from "./schemas.ts"
+import { fingerprintOfRegistered } from "./schemas.ts"
 
 /** Finds the escapes that `jsonb` refuses: a zero, and half of a character. `JSON.stringify` escapes no whole one. */
 const unstorable = /(?<!\\)(?:\\\\)*\\u(?:0000|d[89a-f])/
@@ -39,7 +39,7 @@ export const toSql = Effect.fnUntraced(function* <A>(
     const newer = number === base.values.registerSchema(tx) ? undefined : base.registration.schemaWithTag(tx, number)
     // The relay does not decode the value, so the row must have the name.
     const named = { ...options, name: options.name ?? tagOf(value) }
-    return encodeOptions(named, trace, newer === undefined ? codec.fingerprint : fingerprintOfRecord(newer), encoded)
+    return encodeOptions(named, trace, newer === undefined ? codec.fingerprint : fingerprintOfRegistered(newer), encoded)
   })
   // Encoding the queue's first value registers its Schema in the store. The statement may still run after a transaction
   // around this call has failed. So `encode` commits in a transaction of its own.

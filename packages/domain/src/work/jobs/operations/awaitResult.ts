@@ -95,7 +95,7 @@ export const awaitResult = <A, B>(
     }
     if (results !== undefined && result !== undefined) return Effect.succeed(results.decode(tx, id, result))
     // The cast is right: without a Schema for results, their type is `unknown`.
-    if (results?.part === undefined) return Effect.succeed(undefined as B)
+    if (results?.subSchema === undefined) return Effect.succeed(undefined as B)
     const message = `${nameOf(queue, id)} has completed, but its worker stored no result. Give all processes the option \`result\``
     throw undecodable(message, { key: id })
   }

@@ -1,7 +1,6 @@
 /**
- * Stores the results, the errors or the checkpoints of a job queue: its *outputs*. Each of the three has a Schema of
- * its own, and is a *part* of the queue (`ValuePlaces`). So that Schema is registered and migrated by the same code as
- * the Schema of values.
+ * Stores the results, the errors or the checkpoints of a job queue: its *outputs*. Each of the three has a sub-schema
+ * in the queue (`ValuePlaces`), which is registered and migrated by the same code as the Schema of values.
  *
  * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
  * names its Schema by a fingerprint instead of a schema number. The reason is that a parent job in another queue keeps
@@ -32,7 +31,7 @@ export interface Outputs<A> {
    * The collection that registers the Schema of these outputs. `undefined` if the process does not know that Schema, or
    * whether the queue has one, and so uses `StoredJson`.
    */
-  readonly part: Collection<A> | undefined
+  readonly subSchema: Collection<A> | undefined
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
   readonly encode: (id: string, value: A) => Output
   /**
@@ -57,7 +56,7 @@ const fingerprintOf = ({ text }: { readonly text: string }): number =>
   murmur3(text) * 2 ** 16 + (murmur3(`2${text}`) >>> 16) + 1
 
 class TypedOutputs<A> implements Outputs<A> {
-  readonly part: Collection<A>
+  readonly subSchema: Collection<A>
   private readonly codec: Codec<A>
   private readonly cells: OutputCells
   /** The fingerprint of this process's Schema. */
@@ -69,21 +68,21 @@ class TypedOutputs<A> implements Outputs<A> {
 
   constructor({ kind, migrations, name, store = Store }: Options<A>, schema: Schema.Constraint) {
     const cells = (this.cells = new OutputCells(name, kind, store))
-    const part = {
+    const subSchema = {
       name: kind,
       spans: cells.spans,
       tagIn: (item: Item) => cells.get(item)?.schema ?? 0,
       tagOf: fingerprintOf
     }
     this.codec = new Codec(schema, true, undefined, asJson)
-    this.part = new Collection(
-      { name, kind: "DJobs", store, value: this.codec, migrations, part },
+    this.subSchema = new Collection(
+      { name, kind: "DJobs", store, value: this.codec, migrations, subSchema },
       {
         prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
-        examiner: (tx) => (item) => this.part.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
+        examiner: (tx) => (item) => this.subSchema.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
       }
     )
-    this.own = fingerprintOf(this.part.registration)
+    this.own = fingerprintOf(this.subSchema.registration)
     this.prefix = encode([name, kind])
   }
 
@@ -92,21 +91,21 @@ class TypedOutputs<A> implements Outputs<A> {
   }
 
   register(tx: TxView): void {
-    this.part.values.registerSchema(tx)
+    this.subSchema.values.registerSchema(tx)
   }
 
   decode(tx: TxView, id: string, output: Output, whole?: "whole"): A {
     const key = this.prefix + encodePart(id)
     if (output.schema === this.own) return this.codec.decode(new Value(toBytes(output.value, 0)), key)
     const value = this.asValue(tx, output, key)
-    const decoded = this.part.values.decodeUntracked(tx, value, key)
-    if (whole !== undefined) this.part.values.checkComplete(tx, value, key)
+    const decoded = this.subSchema.values.decodeUntracked(tx, value, key)
+    if (whole !== undefined) this.subSchema.values.checkComplete(tx, value, key)
     return decoded
   }
 
   /** Converts an output to an ordinary value with a schema number, which the code for values can decode and migrate. */
   private asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
-    const { registration } = this.part
+    const { registration } = this.subSchema
     const opened = registration.schemasIn(tx.store)
     const numbers = this.numbers.get(opened) ?? new Map<number, number>()
     if (numbers.has(schema)) return new Value(toBytes(value, numbers.get(schema)!))
@@ -126,7 +125,7 @@ class TypedOutputs<A> implements Outputs<A> {
   private prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
     const cells = items.map((item) => {
       const old = this.asValue(tx, this.cells.get(item)!, item.key)
-      const { bytes } = this.part.values.reencode(tx, old, item.key)
+      const { bytes } = this.subSchema.values.reencode(tx, old, item.key)
       return this.cells.with(item, { schema: this.own, value: fromBytes(bytes) })
     })
     return () => items.forEach(({ key }, i) => tx.set(key, cells[i]!))
@@ -134,7 +133,7 @@ class TypedOutputs<A> implements Outputs<A> {
 }
 
 const untyped = ({ kind, name }: Options<any>): Outputs<any> => ({
-  part: undefined,
+  subSchema: undefined,
   encode: (id) => {
     throw invalidInput(
       `This process does not know the Schema for the ${kind} of job ${JSON.stringify(id)} of ${JSON.stringify(name)}. Nothing was written. Run the job in its application`

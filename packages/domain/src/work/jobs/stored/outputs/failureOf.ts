@@ -61,7 +61,7 @@ export const reasonOf = (
  */
 export const registered = (tx: TxView, reason: Reason, errors: Outputs<any> | undefined): Reason => {
   const { error, ...untyped } = reason
-  if (error === undefined || errors?.part?.registration.fenceIn(tx.store).refusal !== undefined) return untyped
+  if (error === undefined || errors?.subSchema?.registration.fenceIn(tx.store).refusal !== undefined) return untyped
   errors?.register(tx)
   return reason
 }

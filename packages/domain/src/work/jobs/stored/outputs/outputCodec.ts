@@ -10,7 +10,7 @@ export type Output = typeof Output.Type
 
 /**
  * Stands for the Schema of results in a process that does not know that Schema, such as the command line. It returns
- * the stored JSON as it is, including the marks of `JsonCodec`.
+ * the stored JSON as it is, including the type tags of `JsonCodec`.
  */
 export const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
@@ -39,8 +39,8 @@ export const encodeProgress = (value: Schema.Json): Schema.Json =>
   )
 
 /**
- * Throws `StoreError` (`Undecodable`) if the JSON has an invalid mark of `JsonCodec`. Only an import can have stored
- * that.
+ * Throws `StoreError` (`Undecodable`) if the JSON has an invalid type tag of `JsonCodec`. Only an import can have
+ * stored that.
  */
 export const decodeProgress = (id: string, json: Schema.Json): Schema.Json =>
   Result.getOrThrowWith(progress.fromJson(json), (why) =>

@@ -1,8 +1,8 @@
 /**
- * Defines `Part`: the functions that validate, write and read the values of one node of a Schema. The fast codec makes
- * a part for each node, and nests them as the Schema does. A part *declines* what it does not support, and
- * `SchemaBinary` then handles the whole value. The *cached form* is a validated copy of a value's encoded side, which
- * the process keeps to share among readers. `FastCodec.ts` has the design.
+ * A `NodeCodec` validates, writes and reads the values of one node of a Schema. The fast codec nests them as the Schema
+ * nests its nodes. A `NodeCodec` *declines* what it does not support, and `SchemaBinary` then handles the whole value.
+ * The *cached form* is a validated copy of a value's encoded side, which the process keeps to share among readers.
+ * `FastCodec.ts` has the design.
  */
 import { identity } from "effect/Function"
 import * as SchemaAST from "effect/SchemaAST"
@@ -11,7 +11,7 @@ import type { Reader } from "./Reader.ts"
 import type { RowTable } from "./RowTable.ts"
 import type { Writer } from "./Writer.ts"
 
-/** How `SchemaBinary` writes a part. The encoded side of the Schema decides that. */
+/** How `SchemaBinary` writes a node. The encoded side of the Schema decides that. */
 export type Layout =
   | "boolean"
   | "null"
@@ -27,7 +27,7 @@ export type Layout =
   | "union"
 
 /**
- * Where a part stands, because `SchemaBinary` writes it differently in each place:
+ * Where a node stands, because `SchemaBinary` writes it differently in each place:
  * - `element`: in an array. A struct there is called a *row*.
  * - `member`: in a union. A struct there leaves out its *tags*, the literal fields that name the member.
  * - `rowField`: in a field of a row. Its strings are *shared* with the other rows: a repeated string is stored as a
@@ -37,7 +37,7 @@ export type Layout =
 export type Position = "alone" | "element" | "member" | "rowField"
 
 /** Each function may throw, which declines the whole value. */
-export interface Part {
+export interface NodeCodec {
   readonly layout: Layout
   /**
    * Whether the node is a literal. `SchemaBinary` does not share literal strings between rows, and does not use its
@@ -49,10 +49,10 @@ export interface Part {
   /** Writes a cached form, without its size. Runs no code of the application, so all calls can share one buffer. */
   readonly write: (writer: Writer, cached: any, table?: RowTable) => void
   /**
-   * Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored.
+   * Reads a cached form, and validates the values in it. `end` is the offset after its bytes, if its size was stored.
    */
   readonly read: (reader: Reader, end: number, table?: RowTable) => unknown
-  /** Runs the part's own checks on a cached form that was read, and returns that form. */
+  /** Runs the node's own checks on a cached form that was read, and returns that form. */
   readonly validate: (cached: any) => unknown
   /**
    * Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it.
@@ -60,27 +60,27 @@ export interface Part {
   readonly handOut: ((cached: any) => unknown) | undefined
 }
 
-/** Fills in what most parts have in common. */
-export const makePart = (layout: Layout, given: Pick<Part, "copy" | "write" | "read"> & Partial<Part>): Part => {
+/** Fills in what most codecs have in common. */
+export const makeCodec = (layout: Layout, given: Pick<NodeCodec, "copy" | "write" | "read"> & Partial<NodeCodec>): NodeCodec => {
   const { copy, handOut, isLiteral = false, read, validate = identity, write } = given
   return { layout, isLiteral, copy, write, read, validate, handOut }
 }
 
-/** Makes the part of a node below the current one. */
-export type PartOf = (ast: SchemaAST.AST, position: Position) => Part
+/** Makes the codec of a node below the current one. */
+export type CodecOf = (ast: SchemaAST.AST, position: Position) => NodeCodec
 
-/** Reads and validates a part that must end exactly at `end`. */
-export const readUpTo = (reader: Reader, end: number, part: Part, table?: RowTable): unknown => {
-  const cached = part.read(reader, end, table)
-  return reader.at === end ? part.validate(cached) : decline()
+/** Reads and validates a value that must end exactly at `end`. */
+export const readUpTo = (reader: Reader, end: number, codec: NodeCodec, table?: RowTable): unknown => {
+  const cached = codec.read(reader, end, table)
+  return reader.at === end ? codec.validate(cached) : decline()
 }
 
-/** Reads a size, and the part of that size. */
-export const readSized = (reader: Reader, part: Part, table?: RowTable): unknown =>
-  readUpTo(reader, reader.endOf(reader.varint()), part, table)
+/** Reads a size, and the value of that size. */
+export const readSized = (reader: Reader, codec: NodeCodec, table?: RowTable): unknown =>
+  readUpTo(reader, reader.endOf(reader.varint()), codec, table)
 
-/** Whether the rows of an array share the values of a part. */
-export const isSharedByRows = ({ isLiteral, layout }: Part): boolean => layout === "string" && !isLiteral
+/** Whether the rows of an array share the values of a node. */
+export const isSharedByRows = ({ isLiteral, layout }: NodeCodec): boolean => layout === "string" && !isLiteral
 
 export const parseOptions: SchemaAST.ParseOptions = {}
 
@@ -98,20 +98,20 @@ export const checksOf = (ast: SchemaAST.AST): ((value: unknown) => boolean) | un
 }
 
 /**
- * Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form.
+ * Adds the checks of a node to its codec. A check gets what a reader would get, so no check can change a cached form.
  */
-export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
+export const withChecks = (codec: NodeCodec, ast: SchemaAST.AST): NodeCodec => {
   const passes = checksOf(ast)
-  if (passes === undefined) return part
+  if (passes === undefined) return codec
   const checked = (value: unknown) => (passes(value) ? value : decline())
-  const { copy, handOut, validate } = part
+  const { copy, handOut, validate } = codec
   if (handOut === undefined)
-    return { ...part, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
-  // A transformation in the part may change a value, for example by rounding it. Effect checks the value before that,
+    return { ...codec, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
+  // A transformation in the node may change a value, for example by rounding it. Effect checks the value before that,
   // so the input is checked here, too.
   const isTransformed = SchemaAST.toType(ast) !== ast
   return {
-    ...part,
+    ...codec,
     copy: (input) => {
       const cached = copy(input)
       if (isTransformed) checked(input)

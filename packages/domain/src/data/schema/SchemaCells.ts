@@ -3,8 +3,8 @@
  *
  * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
  * removed, because a running process may still write under that number. All that can change is in one more cell per
- * collection, the `History`. A *part* of a collection is a further Schema in it, such as that of the results of a job
- * queue. Each part has numbers and a history of its own.
+ * collection, the `History`. Each sub-schema, such as that of the results of a job queue, has numbers and a history of
+ * its own.
  */
 import { corrupt } from "../../backend/errors.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -26,7 +26,7 @@ export interface Description {
 }
 
 /** A schema as its cell has it. `text` is a `Description` as JSON. */
-export interface SchemaRecord {
+export interface RegisteredSchema {
   readonly key: Key
   readonly name: string
   readonly number: number
@@ -89,10 +89,10 @@ export const noHistory: History = {
 
 /** All schemas of a collection by their numbers, also those that were dropped. */
 export interface StoredSchemas {
-  readonly records: ReadonlyArray<SchemaRecord>
+  readonly registered: ReadonlyArray<RegisteredSchema>
   readonly history: History
-  /** The schemas of the collection's parts, by their names. */
-  readonly parts?: ReadonlyMap<string, StoredSchemas>
+  /** The same for each sub-schema of the collection, by its name. */
+  readonly subSchemas?: ReadonlyMap<string, StoredSchemas>
 }
 
 /** The schemas of all collections are below this key. */
@@ -100,13 +100,13 @@ export const schemasPrefix = SystemKeys.perCollection.schemas
 
 const historyPart = "history"
 
-const prefixOf = (name: string, part: string | undefined): Key =>
-  schemasPrefix + encode(part === undefined ? [name] : [name, true, part])
+const prefixOf = (name: string, subSchema: string | undefined): Key =>
+  schemasPrefix + encode(subSchema === undefined ? [name] : [name, true, subSchema])
 
-export const historyKey = (name: string, part?: string): Key =>
-  checkLength(prefixOf(name, part) + encodePart(historyPart))
+export const historyKey = (name: string, subSchema?: string): Key =>
+  checkLength(prefixOf(name, subSchema) + encodePart(historyPart))
 
-export const recordKey = (name: string, number: number, part?: string): Key => prefixOf(name, part) + encodePart(number)
+export const schemaKey = (name: string, number: number, subSchema?: string): Key => prefixOf(name, subSchema) + encodePart(number)
 
 /**
  * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: it would
@@ -122,10 +122,10 @@ const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx,
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
   const named = cells.flatMap(({ key, value }): ReadonlyArray<SchemaCell> => {
-    const [, , name, first, part, last] = partsOf(key)
+    const [, , name, first, subSchema, last] = partsOf(key)
     if (typeof name !== "string") return []
-    const isOfPart = first === true && typeof part === "string"
-    return [{ key, value, name, part: isOfPart ? part : undefined, number: isOfPart ? last : first }]
+    const isOfSubSchema = first === true && typeof subSchema === "string"
+    return [{ key, value, name, subSchema: isOfSubSchema ? subSchema : undefined, number: isOfSubSchema ? last : first }]
   })
   const byName = Map.groupBy(named, ({ name }) => name)
   return new Map(Array.from(byName, ([name, ofName]) => [name, schemasOf(ofName, undefined)]))
@@ -134,7 +134,7 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
 /** A cell below `schemasPrefix`. `number` is the last part of its key. */
 interface SchemaCell extends Item {
   readonly name: string
-  readonly part: string | undefined
+  readonly subSchema: string | undefined
   readonly number: unknown
 }
 
@@ -142,13 +142,13 @@ interface SchemaCell extends Item {
  * Joins the schemas of a collection with its history. The history is parsed at its first use. So a corrupted history
  * fails only its own collection, and not a list of all collections.
  */
-const schemasOf = (cells: ReadonlyArray<SchemaCell>, part: string | undefined): StoredSchemas => {
-  const own = cells.filter((each) => each.part === part)
+const schemasOf = (cells: ReadonlyArray<SchemaCell>, subSchema: string | undefined): StoredSchemas => {
+  const own = cells.filter((each) => each.subSchema === subSchema)
   const cell = own.find(({ number }) => number === historyPart)
-  const parts = new Set(part === undefined ? cells.flatMap((each) => each.part ?? []) : [])
+  const subSchemas = new Set(subSchema === undefined ? cells.flatMap((each) => each.subSchema ?? []) : [])
   let history: History | undefined
   return {
-    records: own.flatMap(({ key, name, number, value }) =>
+    registered: own.flatMap(({ key, name, number, value }) =>
       typeof number !== "number"
         ? []
         : {
@@ -160,7 +160,7 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, part: string | undefined): 
             }
           }
     ),
-    parts: new Map(Array.from(parts, (each) => [each, schemasOf(cells, each)])),
+    subSchemas: new Map(Array.from(subSchemas, (each) => [each, schemasOf(cells, each)])),
     get history() {
       return (history ??=
         cell === undefined
@@ -170,12 +170,12 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, part: string | undefined): 
   }
 }
 
-const noSchemas: StoredSchemas = { records: [], history: noHistory }
+const noSchemas: StoredSchemas = { registered: [], history: noHistory }
 
 /** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
-export const readStored = (tx: TxView, name: string, part?: string): StoredSchemas => {
+export const readStored = (tx: TxView, name: string, subSchema?: string): StoredSchemas => {
   const stored = storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
-  return part === undefined ? stored : (stored.parts?.get(part) ?? noSchemas)
+  return subSchema === undefined ? stored : (stored.subSchemas?.get(subSchema) ?? noSchemas)
 }
 
 /** Fetches what `readStored` reads, together with other keys. */
@@ -190,21 +190,21 @@ export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchema
  * Reads the schemas below a key, without those that were dropped. The schemas of each collection are sorted from old to
  * current: first the retired schemas, then those that a migration converts from, then the rest by their numbers.
  */
-export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
+export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<RegisteredSchema> =>
   [...readByName(tx, prefix).values()].flatMap((stored) => {
     try {
       return fromOldToCurrent(stored)
     } catch (error) {
       // One corrupted history must not fail the list of all collections. The error is reported when that collection is
       // used.
-      if (prefix === schemasPrefix) return stored.records
+      if (prefix === schemasPrefix) return stored.registered
       throw error
     }
   })
 
 /** The schemas of one collection, as `readSchemas` has them. */
-export const fromOldToCurrent = ({ history, records }: StoredSchemas): ReadonlyArray<SchemaRecord> =>
-  records
+export const fromOldToCurrent = ({ history, registered }: StoredSchemas): ReadonlyArray<RegisteredSchema> =>
+  registered
     .filter(({ number }) => !history.dropped.includes(number))
     .sort((a, b) => rankOf(a, history) - rankOf(b, history))
 
@@ -212,10 +212,10 @@ export const fromOldToCurrent = ({ history, records }: StoredSchemas): ReadonlyA
  * Returns the rank of a schema for `readSchemas`. Numbers alone don't give the order, because an import of old values
  * can give an old schema the highest number.
  */
-const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {
-  if (retired.includes(record.number)) return 0
+const rankOf = (schema: RegisteredSchema, { migrations, retired }: History): number => {
+  if (retired.includes(schema.number)) return 0
   try {
-    const { value } = JSON.parse(record.text) as Description
+    const { value } = JSON.parse(schema.text) as Description
     return migrations.some(({ from }) => equal(from, value!)) ? 1 : 2
   } catch {
     // The schema is corrupted. That is reported when the schema is used, and must not fail the sort.
@@ -223,8 +223,8 @@ const rankOf = (record: SchemaRecord, { migrations, retired }: History): number 
   }
 }
 
-export const writeHistory = (tx: TxView, name: string, history: History, part?: string): void =>
-  tx.set(historyKey(name, part), jsonValue(JSON.stringify(history)))
+export const writeHistory = (tx: TxView, name: string, history: History, subSchema?: string): void =>
+  tx.set(historyKey(name, subSchema), jsonValue(JSON.stringify(history)))
 
 export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
 

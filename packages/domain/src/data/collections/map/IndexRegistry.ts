@@ -165,7 +165,7 @@ const maxVerifiedCode = 16
 const none: ReadonlyArray<Generation> = []
 
 /** The generations of all indexes of one map. */
-export class IndexRecords {
+export class IndexRegistry {
   /**
    * Key of the list of generations. Every writer reads this cell, so it is kept small, and the definitions have cells
    * of their own.
@@ -351,7 +351,8 @@ export class IndexRecords {
   }
 
   /**
-   * Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone.
+   * Removes up to `limit` cells of a generation that is `dropping`, and at last its definition. Returns whether it is
+   * gone.
    */
   dropStep(tx: TxView, id: number, limit: number): boolean {
     const generation = this.list(tx).find((each) => each.id === id)
