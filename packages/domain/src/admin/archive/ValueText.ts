@@ -41,15 +41,15 @@ export const codecsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
       return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
     }
   }
-  const cellSchemaOf = (ast: SchemaAST.AST): CellSchema => {
-    const ofCell = Schema.make<Schema.Top>(ast)
-    return { schema: ofCell, codec: codecOf(ofCell) }
+  const partOf = (ast: SchemaAST.AST): CellSchema => {
+    const part = Schema.make<Schema.Top>(ast)
+    return { schema: part, codec: codecOf(part) }
   }
   if (kind !== "DStruct" || !SchemaAST.isObjects(schema.ast)) {
-    const whole = cellSchemaOf(schema.ast)
+    const whole = partOf(schema.ast)
     return () => whole
   }
-  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, cellSchemaOf(type)]))
+  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, partOf(type)]))
   return ([field]) => fields.get(field!)
 }
 

@@ -76,7 +76,11 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   // The cleanup of a dead session may have requeued an item under a key that the drop has passed already. So the drop
   // ends only with a step that has read from the first key to the last.
   if (start !== all.start) return { count: items.length, next: all.start }
-  writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: registered.map(({ number }) => number) })
+  writeHistory(tx, name, {
+    ...noHistory,
+    droppedIn: history.droppedIn,
+    dropped: registered.map(({ number }) => number)
+  })
   for (const [subSchema, stored] of subSchemas)
     writeHistory(tx, name, { ...noHistory, dropped: stored.registered.map(({ number }) => number) }, subSchema)
   return { count: items.length, next: undefined }

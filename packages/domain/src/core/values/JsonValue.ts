@@ -19,8 +19,7 @@ import {
  */
 let last: { readonly json: unknown; readonly text: string; readonly value: Value } | undefined
 
-const textOf = (json: unknown): string =>
-  last !== undefined && last.json === json ? last.text : JSON.stringify(json)
+const textOf = (json: unknown): string => (last !== undefined && last.json === json ? last.text : JSON.stringify(json))
 
 const jsonCodec: LateEncoder = {
   bytesOf: (json) => encodeString(textOf(json), 0, codecBytes.json),

@@ -34,7 +34,12 @@ export const withoutRepeats = (members: ReadonlyArray<Shape>): ReadonlyArray<Sha
 }
 
 /** Whether `member` may get a type tag because `other` joins the union of `members`, or moves in it. */
-export const mayGetTypeTag = (layouts: Layouts, member: Shape, other: Shape, members: ReadonlyArray<Shape>): boolean => {
+export const mayGetTypeTag = (
+  layouts: Layouts,
+  member: Shape,
+  other: Shape,
+  members: ReadonlyArray<Shape>
+): boolean => {
   // One more string causes no type tag that the first one has not caused.
   if (isNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
   const looksLike = (own: Shape, theirs: Shape): boolean => {

@@ -416,7 +416,9 @@ export class Comparison {
 
   /** The annotation that makes the application's Schema differ from all that the collection has had. */
   get newVersion(): string {
-    const shapes = [this.declared.description, ...this.registered.map(descriptionOf)].flatMap(({ value }) => value ?? [])
+    const shapes = [this.declared.description, ...this.registered.map(descriptionOf)].flatMap(
+      ({ value }) => value ?? []
+    )
     const version = Math.max(1, ...[...shapes, ...this.lines.map(({ from }) => from)].map(versionOf)) + 1
     return `\`.annotate({ storedVersion: ${version} })\``
   }

@@ -106,7 +106,8 @@ const prefixOf = (name: string, subSchema: string | undefined): Key =>
 export const historyKey = (name: string, subSchema?: string): Key =>
   checkLength(prefixOf(name, subSchema) + encodePart(historyPart))
 
-export const schemaKey = (name: string, number: number, subSchema?: string): Key => prefixOf(name, subSchema) + encodePart(number)
+export const schemaKey = (name: string, number: number, subSchema?: string): Key =>
+  prefixOf(name, subSchema) + encodePart(number)
 
 /**
  * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: it would
@@ -125,7 +126,9 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
     const [, , name, first, subSchema, last] = partsOf(key)
     if (typeof name !== "string") return []
     const isOfSubSchema = first === true && typeof subSchema === "string"
-    return [{ key, value, name, subSchema: isOfSubSchema ? subSchema : undefined, number: isOfSubSchema ? last : first }]
+    return [
+      { key, value, name, subSchema: isOfSubSchema ? subSchema : undefined, number: isOfSubSchema ? last : first }
+    ]
   })
   const byName = Map.groupBy(named, ({ name }) => name)
   return new Map(Array.from(byName, ([name, ofName]) => [name, schemasOf(ofName, undefined)]))

@@ -257,7 +257,10 @@ export class Registration {
    * schemas (`Catalog.ts`), and the rebuilt Schema may differ from the original. `readerOf` then reads the values of
    * the other stored schemas. Without it, these are compared as usual.
    */
-  adopt(description: SchemaCells.Description, readerOf: ((stored: SchemaCells.Description) => ValueReader) | undefined): void {
+  adopt(
+    description: SchemaCells.Description,
+    readerOf: ((stored: SchemaCells.Description) => ValueReader) | undefined
+  ): void {
     this.description = description
     this.text = JSON.stringify(description)
     this.isAdopted = true
@@ -377,7 +380,10 @@ export class Registration {
     const { number } = schema
     const isOther = schema !== comparison.own && !comparison.stored.history.dropped.includes(number)
     if (this.readerOf === undefined || !isOther) return comparison.verdictOn(schema)
-    return { number, reading: { how: "adopted", read: this.readerOf(JSON.parse(schema.text) as SchemaCells.Description) } }
+    return {
+      number,
+      reading: { how: "adopted", read: this.readerOf(JSON.parse(schema.text) as SchemaCells.Description) }
+    }
   }
 
   /**
@@ -512,9 +518,9 @@ export class Registration {
    * concurrent first writes under one schema conflict, but later writes don't.
    */
   register(tx: TxView, schemas: KnownSchemas): number {
-    const { registered } = schemas
+    const earlier = schemas.registered
     // This attempt has registered the schema before. But that operation may have been undone, so the cell is checked.
-    if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
+    if (earlier?.tx === tx && tx.get(earlier.key) === earlier.value) return earlier.number
     const comparison = this.compare(tx)
     const { history, registered } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name, history)
@@ -632,7 +638,7 @@ const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version
 const isFreed = ({ history, registered }: SchemaCells.StoredSchemas): boolean =>
   registered.length > 0 && registered.length === history.dropped.length
 
-const beingDropped = (name: string, { isReset }: Records.History): StoreError => {
+const beingDropped = (name: string, { isReset }: SchemaCells.History): StoreError => {
   const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
   return isReset === true
     ? unavailable(message, { code: "Resetting" })

@@ -132,7 +132,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 }
 
 /** Where a part is stored. The keys of all its cells begin with `prefix`. */
-interface NodeLocation {
+interface PartLocation {
   readonly prefix: Key
   readonly node: DocNode
   readonly path: ReadonlyArray<string>
@@ -155,10 +155,10 @@ class Impl<A> implements DDoc<A, any> {
   readonly name: string
   readonly path: ReadonlyArray<string>
   readonly #base: Collection<any>
-  readonly #location: NodeLocation
+  readonly #location: PartLocation
   readonly #root: Root
 
-  constructor(base: Collection<any>, root: Root, location: NodeLocation) {
+  constructor(base: Collection<any>, root: Root, location: PartLocation) {
     this.name = base.name
     this.path = location.path
     this.#base = base
@@ -188,7 +188,7 @@ class Impl<A> implements DDoc<A, any> {
       const known = [...node.fields.keys()].join(", ")
       throw new RangeError(`${this.#label} has no part ${JSON.stringify(key)}. It has: ${known}`)
     }
-    const location: NodeLocation = {
+    const location: PartLocation = {
       prefix: this.#keyOf(prefix, key),
       node: child,
       path: [...path, key],
@@ -227,9 +227,9 @@ class Impl<A> implements DDoc<A, any> {
     const { initial, parts } = this.#root
     tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
     if (tx.get(parts.marker) === undefined)
-      return valueAt(this.#base.values.copyInitial(initial, this.#base.items), path)
+      return partOf(this.#base.values.copyInitial(initial, this.#base.items), path)
     const migrated = parts.migrated(tx)
-    if (migrated !== undefined) return valueAt(migrated, path)
+    if (migrated !== undefined) return partOf(migrated, path)
     const items = this.#readItems(tx)
     if (items.length === 0 && node.isOptional) return undefined
     if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
@@ -356,7 +356,7 @@ class Impl<A> implements DDoc<A, any> {
     if (isStored) parts.convert(tx)
     const isParentAbsent = isStored
       ? optional !== undefined && !hasCell(tx, optional.prefix)
-      : this.path.length > 0 && valueAt(initial, this.path.slice(0, -1)) === undefined
+      : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
     if (!isStored) {
       for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
@@ -436,7 +436,7 @@ class Impl<A> implements DDoc<A, any> {
       const child = node.child(part)
       if (child === undefined) return around !== undefined
       node = child
-      around = valueAt(around, [part])
+      around = partOf(around, [part])
     }
     return false
   }
@@ -459,7 +459,7 @@ const firstCell = (tx: TxView, start: Key, end = prefixEnd(start)): Item | undef
 const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== undefined
 
 /** The value of a part in the whole object. */
-const valueAt = (whole: unknown, path: ReadonlyArray<string>): any =>
+const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>
   path.reduce<any>((value, key) => (value !== undefined && Object.hasOwn(value, key) ? value[key] : undefined), whole)
 
 const isSame = ({ bytes }: Value, { bytes: other }: Value): boolean =>

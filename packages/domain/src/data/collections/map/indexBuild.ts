@@ -76,7 +76,8 @@ const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   const { epoch } = tx
   // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
   // before would then stay for ever. So each write of the run checks that the build and the epoch are still the same.
-  const isValid = (later: TxView) => registry.progressOf(later, index)?.began === progress.began && later.epoch === epoch
+  const isValid = (later: TxView) =>
+    registry.progressOf(later, index)?.began === progress.began && later.epoch === epoch
   return { index, isValid, ...progress }
 }
 

@@ -191,7 +191,8 @@ export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<nu
   index.verified = "all"
   return tryToRecord(map, (tx) => {
     map.registry.setVerified(tx, index.id, codes)
-    if (map.registry.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined) tx.delete(index.progress)
+    if (map.registry.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined)
+      tx.delete(index.progress)
   })
 }
 

@@ -61,7 +61,10 @@ export interface NodeCodec {
 }
 
 /** Fills in what most codecs have in common. */
-export const makeCodec = (layout: Layout, given: Pick<NodeCodec, "copy" | "write" | "read"> & Partial<NodeCodec>): NodeCodec => {
+export const makeCodec = (
+  layout: Layout,
+  given: Pick<NodeCodec, "copy" | "write" | "read"> & Partial<NodeCodec>
+): NodeCodec => {
   const { copy, handOut, isLiteral = false, read, validate = identity, write } = given
   return { layout, isLiteral, copy, write, read, validate, handOut }
 }

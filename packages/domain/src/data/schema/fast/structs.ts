@@ -7,7 +7,15 @@ import * as SchemaAST from "effect/SchemaAST"
 import { fieldIdKey } from "../../../core/values/Shape.ts"
 import { PayloadKind } from "./numbers.ts"
 import { decline } from "./decline.ts"
-import { isSharedByRows, makeCodec, type NodeCodec, type CodecOf, type Position, readSized, readUpTo } from "./NodeCodec.ts"
+import {
+  isSharedByRows,
+  makeCodec,
+  type NodeCodec,
+  type CodecOf,
+  type Position,
+  readSized,
+  readUpTo
+} from "./NodeCodec.ts"
 import type { Reader } from "./Reader.ts"
 import { varintOf, type Writer } from "./Writer.ts"
 

@@ -25,7 +25,10 @@ interface Field {
 
 const anyField: Field = { isRequired: true, literals: undefined }
 
-export const typeTagForm: Form = { type: "object", fields: new Map([typeTagKey, "value"].map((key) => [key, anyField])) }
+export const typeTagForm: Form = {
+  type: "object",
+  fields: new Map([typeTagKey, "value"].map((key) => [key, anyField]))
+}
 
 /** The forms of the JSON of a Schema. */
 export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {

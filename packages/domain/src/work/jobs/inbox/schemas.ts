@@ -11,7 +11,8 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 
 export const fingerprintOf = (shape: Shape): number => murmur3(JSON.stringify(shape))
 
-export const fingerprintOfRegistered = ({ text }: RegisteredSchema): number => fingerprintOf(JSON.parse(text).value ?? null)
+export const fingerprintOfRegistered = ({ text }: RegisteredSchema): number =>
+  fingerprintOf(JSON.parse(text).value ?? null)
 
 /**
  * Returns the numbers of the Schemas under which a queue may still get values, by their fingerprints. `fenced`: `migrate`

@@ -39,7 +39,12 @@ export const toSql = Effect.fnUntraced(function* <A>(
     const newer = number === base.values.registerSchema(tx) ? undefined : base.registration.schemaWithTag(tx, number)
     // The relay does not decode the value, so the row must have the name.
     const named = { ...options, name: options.name ?? tagOf(value) }
-    return encodeOptions(named, trace, newer === undefined ? codec.fingerprint : fingerprintOfRegistered(newer), encoded)
+    return encodeOptions(
+      named,
+      trace,
+      newer === undefined ? codec.fingerprint : fingerprintOfRegistered(newer),
+      encoded
+    )
   })
   // Encoding the queue's first value registers its Schema in the store. The statement may still run after a transaction
   // around this call has failed. So `encode` commits in a transaction of its own.

@@ -79,7 +79,8 @@ class TypedOutputs<A> implements Outputs<A> {
       { name, kind: "DJobs", store, value: this.codec, migrations, subSchema },
       {
         prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
-        examiner: (tx) => (item) => this.subSchema.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
+        examiner: (tx) => (item) =>
+          this.subSchema.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
       }
     )
     this.own = fingerprintOf(this.subSchema.registration)
