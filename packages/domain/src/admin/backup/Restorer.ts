@@ -1,7 +1,7 @@
 /**
  * Replaces the contents of a store by the records of a backup, for `Backup.restore`. That takes many transactions:
  *
- * 1. It sets the *marker*, a cell that keeps processes away (`restoreMarker.ts`). Each later step checks that no other
+ * 1. It sets the restore marker, which keeps processes away (`restoreMarker.ts`). Each later step checks that no other
  *    restore has replaced the marker.
  * 2. It begins an epoch above that of the store and that of the backup. Running processes then open their collections
  *    again, and find the marker. All later stamps, fencing tokens and versions are higher than those in the backup.
@@ -204,9 +204,9 @@ export class Restorer {
   }
 
   /**
-   * Returns the record that says which store this place holds after the restore. An empty store takes the identity of
-   * the backup's store. A store with data keeps its own identity. For example, a staging store stays the staging store
-   * when it gets a backup of production.
+   * Returns the cell that says which store this place holds after the restore. An empty store takes the identity of the
+   * backup's store. A store with data keeps its own identity. For example, a staging store stays the staging store when
+   * it gets a backup of production.
    */
   private originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
     const value = tx.get(originKey)

@@ -3,8 +3,8 @@
  * protocol.
  *
  * As in a restore, the cell `restoreMarker` keeps processes away until the copy is complete. Each step checks that this
- * *marker* is still the one that this mover has written. Unlike a restore, a move keeps the sessions. So a lock stays
- * with its holder until that holder has stopped.
+ * restore marker is still the one that this mover has written. Unlike a restore, a move keeps the sessions. So a lock
+ * stays with its holder until that holder has stopped.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
