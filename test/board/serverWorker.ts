@@ -35,7 +35,7 @@ const authorize = ({ team }: { readonly team: string }) => Effect.as(member(team
 const edit = <E>(team: string, text: string, change: Effect.Effect<unknown, E, Store>) =>
   Effect.flatMap(member(team), (user) => Effect.all([change, edits.append([user, text])], { discard: true }))
 
-const record = Api.implement(api, {
+const served = Api.implement(api, {
   me: ServerQuery.make("me", { ...api.me.options, run: () => Effect.map(login.identity, ({ user }) => user) }),
   tasks: ServerQuery.make("tasks", {
     ...api.tasks.options,
@@ -83,7 +83,7 @@ const record = Api.implement(api, {
 
 const app = express()
 const server = app.listen(port, "127.0.0.1")
-const mount = StoreServer.layerMount(record, { server, path: "/weft", login })
+const mount = StoreServer.layerMount(served, { server, path: "/weft", login })
 const runtime = ManagedRuntime.make(Layer.provide(mount, Store.layer(FileBackend.layer({ path }))))
 await runtime.context()
 process.on("SIGTERM", () => void runtime.dispose().then(() => server.close()))

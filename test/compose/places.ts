@@ -16,7 +16,7 @@ import { StoreTupleSpace, Worker, Workers } from "@weft/tuplespace"
 import { serveHere } from "../../packages/server/test/support/serveHere.ts"
 import { type Step, workflow } from "./features.ts"
 import { http, portOf } from "./ports.ts"
-import { act, actTwice, built, record, services } from "./served.ts"
+import { act, actTwice, api, built, services } from "./served.ts"
 
 /** Calls the feature with this name from the place. */
 type Caller = (name: string) => Step
@@ -38,15 +38,15 @@ const place = (name: string, kind: Place["kind"], open: Step<Caller>): Place => 
   })
 })
 
-const remote = Collections.remote(record)
+const remote = Collections.remote(api)
 const payload = { name: Schema.String }
 
 const via = (url: string, call: Caller): Step<Caller> =>
-  Effect.map(Layer.build(Client.layer(record, url)), (client) => (name) => Effect.provideContext(call(name), client))
+  Effect.map(Layer.build(Client.layer(api, url)), (client) => (name) => Effect.provideContext(call(name), client))
 
 const served = (options: StoreServer.Options = {}) =>
   Effect.map(
-    Layer.build(StoreServer.layerWith(record, { port: 0, ...options })),
+    Layer.build(StoreServer.layerWith(api, { port: 0, ...options })),
     (context) => `weft://${Context.get(context, SocketServer.SocketServer).address}`
   )
 
@@ -98,7 +98,7 @@ export const places: ReadonlyArray<Place> = [
   place(
     "a function of layerRoute",
     "function",
-    Effect.flatMap(http(StoreServer.layerRoute(record, { path: "/weft", allowAnyone: true })), (host) =>
+    Effect.flatMap(http(StoreServer.layerRoute(api, { path: "/weft", allowAnyone: true })), (host) =>
       via(`ws://${host}/weft`, callFunction)
     )
   ),
@@ -125,10 +125,10 @@ export const places: ReadonlyArray<Place> = [
     "a job in a client",
     "plain",
     Effect.gen(function* () {
-      const [client, own] = [yield* Layer.build(Client.layer(record, yield* served())), yield* Effect.context<any>()]
+      const [client, own] = [yield* Layer.build(Client.layer(api, yield* served())), yield* Effect.context<any>()]
       const worker = remote.tasks.worker((name) => Effect.provideContext(act(name), own), workerOptions)
       yield* Effect.forkScoped(Effect.provideContext(worker, client))
-      return throughJobs(record.tasks)
+      return throughJobs(api.tasks)
     })
   ),
   place(

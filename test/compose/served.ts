@@ -33,13 +33,13 @@ const schemas = { payload: { name: Schema.String }, success: Schema.Void }
 /** The services of the rows are not in their types, which `Step` has erased. */
 const erased = (step: Step<void>) => Effect.orDie(step) as Effect.Effect<void>
 
-export const record = {
+export const api = {
   tasks: DJobs.make("remote tasks", { value: Schema.String, result: Schema.Void, retry: Schedule.recurs(0) }),
   call: ServerFunction.make("call", { ...schemas, run: ({ name }) => erased(actTwice(name)) }),
   after: ServerFunction.make("after", { ...schemas, run: ({ name }) => Tx.onCommit(erased(act(name))) }),
   query: ServerQuery.make("query", { ...schemas, run: ({ name }) => erased(act(name)) })
 }
-export const { after, call, query } = record
+export const { after, call, query } = api
 
 export const services = Layer.merge(
   application,

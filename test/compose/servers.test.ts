@@ -95,11 +95,11 @@ const options = { path: "/weft", allowAnyone: true } as const
 
 it.for(Object.entries({ Store, Billing }))("a route refuses a request that carries another store: %s", ([, key]) =>
   Effect.gen(function* () {
-    const record = { visits, bills: DCounter.make("bills", { store: Billing }) }
+    const api = { visits, bills: DCounter.make("bills", { store: Billing }) }
     const ofTenant = (key as typeof Store).layer(MemoryBackend.layer())
-    const host = yield* http(HttpRouter.provideRequest(ofTenant)(StoreServer.layerRoute(record, options)))
-    const call = Collections.remote(record).visits.add(1)
-    const { reason } = yield* Effect.flip(Effect.provide(call, Client.layer(record, `ws://${host}/weft`)))
+    const host = yield* http(HttpRouter.provideRequest(ofTenant)(StoreServer.layerRoute(api, options)))
+    const call = Collections.remote(api).visits.add(1)
+    const { reason } = yield* Effect.flip(Effect.provide(call, Client.layer(api, `ws://${host}/weft`)))
     expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(`another ${key.key}`) })
     expect(yield* visits.get).toBe(0)
   }).pipe(Effect.provide([newStore(), Billing.layer(MemoryBackend.layer())]), run)
@@ -225,14 +225,14 @@ it("a client can wait for the job of a function, and hold a lock around its call
   Effect.gen(function* () {
     const jobs = DJobs.make("jobs", { value: Schema.Int, result: Schema.Int })
     const start = ServerFunction.make("start", { payload: {}, success: Schema.String, run: () => jobs.add(1) })
-    const record = { jobs, start, locks: Lock.make("locks") }
+    const api = { jobs, start, locks: Lock.make("locks") }
     yield* Effect.forkScoped(jobs.worker((n) => Effect.succeed(n + 1), { grace: 0 }))
-    const server = yield* Layer.build(StoreServer.layerWith(record, { port: 0 }))
-    const remote = Collections.remote(record)
+    const server = yield* Layer.build(StoreServer.layerWith(api, { port: 0 }))
+    const remote = Collections.remote(api)
     const result = Effect.flatMap(remote.locks.write("/a").withLock(remote.start({})), (id) =>
       remote.jobs.awaitResult(id)
     )
-    const client = Client.layer(record, `weft://${Context.get(server, SocketServer.SocketServer).address}`)
+    const client = Client.layer(api, `weft://${Context.get(server, SocketServer.SocketServer).address}`)
     expect(yield* Effect.provide(result, client)).toBe(2)
   }).pipe(Effect.scoped, Effect.provideService(Sessions.Lease, "10 minutes"), Effect.provide(newStore()), run))
 
@@ -248,12 +248,12 @@ it.for([
   )
   return Effect.gen(function* () {
     // The cast gets the mistake past the compiler.
-    const record = {
+    const api = {
       bad: ServerFunction.make("bad", { payload: {}, success: Schema.Void, run: () => body as Effect.Effect<never> })
     }
-    const server = yield* Layer.build(StoreServer.layerWith(record, { port: 0 }))
-    const client = Client.layer(record, `weft://${Context.get(server, SocketServer.SocketServer).address}`)
-    yield* Effect.exit(Effect.provide(Collections.remote(record).bad({}), client))
+    const server = yield* Layer.build(StoreServer.layerWith(api, { port: 0 }))
+    const client = Client.layer(api, `weft://${Context.get(server, SocketServer.SocketServer).address}`)
+    yield* Effect.exit(Effect.provide(Collections.remote(api).bad({}), client))
     expect(logs).toContainEqual(expect.stringMatching(expected))
   }).pipe(
     Effect.provide([newStore(), Logger.layer([logger])]),

@@ -1,4 +1,4 @@
-/** In a program with several typed clients, each remote handle uses the connection of its own record. */
+/** In a program with several typed clients, each remote handle uses the connection of its own API. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
 import { AtomRegistry } from "effect/reactivity"
@@ -102,7 +102,7 @@ describe("two services whose members have the same names", () => {
       }) as Effect.Effect<void, unknown, Scope.Scope>
   )
 
-  it.live("a run and a held lock keep their connection where another client of the record is provided", () =>
+  it.live("a run and a held lock keep their connection where another client of the API is provided", () =>
     Effect.gen(function* () {
       const [first, second] = [yield* serve(billing), yield* serve(billing)]
       const { jobs, locks } = Collections.remote({ jobs: billing.jobs, locks: billing.locks })
@@ -121,7 +121,7 @@ describe("two services whose members have the same names", () => {
     })
   )
 
-  it.live("a subscription keeps its connection where another client of the record is provided", () =>
+  it.live("a subscription keeps its connection where another client of the API is provided", () =>
     Effect.gen(function* () {
       const [first, second] = [yield* serve(billing), yield* serve(billing)]
       const subscribed = (text: string) => Effect.tap(remote.topic.subscribe("s"), remote.topic.publish(text))
@@ -173,34 +173,34 @@ describe("which client gets a write", () => {
   const twin = Api.implement(declared, { settings: settingsOf() })
   Api.implement(declared, billing)
 
-  /** The record of the handle, those of the outer and the inner client, and who has the write or what the error says. */
+  /** The API of the handle, those of the outer and the inner client, and who has the write or what the error says. */
   const rows: Record<string, readonly [{ readonly settings: typeof settings }, object | undefined, object, string]> = {
-    "its record is the outer one": [billing, billing, shipping, "outer"],
-    "its record is the inner one": [billing, shipping, billing, "inner"],
-    "nested clients of one record": [billing, billing, billing, "inner"],
-    "both records have its collection": [billing, billing, sharing, "outer"],
-    "equal records": [billing, billing, { ...billing }, "outer"],
-    "some members of a record": [{ settings }, billing, shipping, "outer"],
+    "its API is the outer one": [billing, billing, shipping, "outer"],
+    "its API is the inner one": [billing, shipping, billing, "inner"],
+    "nested clients of one API": [billing, billing, billing, "inner"],
+    "both APIs have its collection": [billing, billing, sharing, "outer"],
+    "equal APIs": [billing, billing, { ...billing }, "outer"],
+    "some members of an API": [{ settings }, billing, shipping, "outer"],
     "a client of some members": [billing, { settings }, shipping, "outer"],
-    "declarations of its record": [billing, Api.of(billing), shipping, "outer"],
-    "declarations that its record implements": [billing, declared, shipping, "outer"],
-    "only another record that implements its declarations": [billing, undefined, twin, "is of another record"],
-    "only a record with the same names": [
+    "declarations of its API": [billing, Api.of(billing), shipping, "outer"],
+    "declarations that its API implements": [billing, declared, shipping, "outer"],
+    "only another API that implements its declarations": [billing, undefined, twin, "is of another API"],
+    "only an API with the same names": [
       billing,
       undefined,
       { settings: settingsOf(), invoices: DCounter.make("invoices") },
-      "is of another record"
+      "is of another API"
     ],
-    "no client of its record": [billing, undefined, shipping, "is of another record"],
-    "only a record that shares its collection": [billing, undefined, sharing, "is of another record"],
-    "members of two records": [{ settings }, billing, sharing, "fits several clients"]
+    "no client of its API": [billing, undefined, shipping, "is of another API"],
+    "only an API that shares its collection": [billing, undefined, sharing, "is of another API"],
+    "members of two APIs": [{ settings }, billing, sharing, "fits several clients"]
   }
 
-  it.live("by the records of the handle and the clients", () =>
+  it.live("by the APIs of the handle and the clients", () =>
     Effect.gen(function* () {
       const servers = { outer: yield* serve(billing), inner: yield* serve(billing) }
-      for (const [name, [record, outer, inner, expected]] of Object.entries(rows)) {
-        const write = Effect.provide(Collections.remote(record).settings.set(name, "v"), servers.inner.clientOf(inner))
+      for (const [name, [api, outer, inner, expected]] of Object.entries(rows)) {
+        const write = Effect.provide(Collections.remote(api).settings.set(name, "v"), servers.inner.clientOf(inner))
         const all = outer === undefined ? write : Effect.provide(write, servers.outer.clientOf(outer))
         const error = yield* Effect.match(all, {
           onSuccess: () => undefined,
@@ -213,7 +213,7 @@ describe("which client gets a write", () => {
     })
   )
 
-  it.live("a service may keep `Remote`, and provide it under another client of the record", () =>
+  it.live("a service may keep `Remote`, and provide it under another client of the API", () =>
     Effect.gen(function* () {
       const [kept, other] = [yield* serve(billing), yield* serve(billing)]
       const connection = yield* Effect.provideContext(Collections.Remote, yield* Layer.build(kept.client))

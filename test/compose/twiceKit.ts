@@ -15,11 +15,11 @@ export const memory = () => Layer.succeed(Backend, MemoryBackend.make())
 export const open = (backend = memory()) =>
   Effect.map(Layer.build(Layer.fresh(Store.layer(backend))), (context) => Effect.provideContext(context))
 
-/** Serves a record from a new store. `local` runs an effect in that store. */
-export const serve = Effect.fnUntraced(function* (record: object) {
-  const server = StoreServer.layerWith(record as {}, { port: 0, ...patient })
+/** Serves an API from a new store. `local` runs an effect in that store. */
+export const serve = Effect.fnUntraced(function* (api: object) {
+  const server = StoreServer.layerWith(api as {}, { port: 0, ...patient })
   const context = yield* Layer.build(Layer.provideMerge(server, Store.layer(memory())))
   const { address } = Context.get(context, SocketServer.SocketServer)
   const clientOf = (known: object) => Client.layer(known as {}, `weft://${address}`)
-  return { client: clientOf(record), clientOf, local: Effect.provideContext(context), webSocketUrl: `ws://${address}` }
+  return { client: clientOf(api), clientOf, local: Effect.provideContext(context), webSocketUrl: `ws://${address}` }
 })

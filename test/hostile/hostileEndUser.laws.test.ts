@@ -36,7 +36,7 @@ const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteA
 const start = Effect.gen(function* () {
   const world = makeWorld()
   const all = { ...world.served, notes, ...queries, ...functions }
-  // The run calls the members by their Schemas, so it needs no type for the record.
+  // The run calls the members by their Schemas, so it needs no type for the API.
   const served: typeof world.served = all
   const backend = yield* Layer.build(MemoryBackend.layer())
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeedContext(backend))))

@@ -146,7 +146,7 @@ export class RawRequests {
     const ticket = new Value(encodeString(sid, 0))
     const held = [...this.foreign, ...this.own.map(({ key }) => key)].filter((key) => key.startsWith(tree))
     const stamp = prng.pick([tree, ...held]).slice(-stampLength)
-    const record = LockCells.recordPrefix(sid)
+    const actionPrefix = LockCells.actionPrefix(sid)
     const prefix = CoordinationCells.modesPrefix("semaphore", prng.pick(["mine", "minds"]))
     const request = { sid, mode: "permit", weight: 1, granted: true, owner: "", holding: [], definition: "1" }
     return prng
@@ -154,12 +154,12 @@ export class RawRequests {
         () => [set(Cells.existsKey(sid), Cells.existsValue(1e9)), set(Cells.heartbeatKey(sid), fromCounter(0))],
         () => [set(Cells.cleanupPrefix(sid) + encodePart(prng.below(50)), this.action())],
         () => [set(Cells.cleanupPrefix(sid) + stamp, this.action())],
-        () => [append(record, jsonValue(unlock)), ...tickets.map((each) => append(each, ticket))],
-        () => [set(record + stamp, jsonValue(unlock)), ...tickets.map((each) => set(each + stamp, ticket))],
-        () => [record + stamp, ...held.filter((key) => key.endsWith(stamp))].map((key) => ({ _tag: "Delete", key })),
+        () => [append(actionPrefix, jsonValue(unlock)), ...tickets.map((each) => append(each, ticket))],
+        () => [set(actionPrefix + stamp, jsonValue(unlock)), ...tickets.map((each) => set(each + stamp, ticket))],
+        () => [actionPrefix + stamp, ...held.filter((key) => key.endsWith(stamp))].map((key) => ({ _tag: "Delete", key })),
         () => [append(priorityPrefixOf(prng.pick(["eve", "bob", undefined])), this.value())],
         () => [
-          append(CoordinationCells.modesRecordPrefix(sid), jsonValue({ kind: "ticket", prefix, nonce: "" })),
+          append(CoordinationCells.modesActionPrefix(sid), jsonValue({ kind: "ticket", prefix, nonce: "" })),
           append(prefix, CoordinationCells.toValue(request))
         ]
       ])()

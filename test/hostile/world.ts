@@ -60,7 +60,7 @@ export const makeWorld = () => {
       Object.entries(members).map(([kind, member]) => [`${set} ${kind}`, member])
     )
   )
-  // The run calls the members by their Schemas, so it needs no type for the record.
+  // The run calls the members by their Schemas, so it needs no type for the API.
   return { ...sets, served: { ...served, ...shared } as unknown as { readonly map: Members["map"] } }
 }
 

@@ -113,8 +113,8 @@ export class Stage {
   }
 
   /** Starts a server on the faulty store for each host, and opens a client. */
-  client(record: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
-    return this.connect(record, Collections.layerRemote<{}>(record, options), hosts)
+  client(api: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
+    return this.connect(api, Collections.layerRemote<{}>(api, options), hosts)
   }
 
   /** The same for a process whose store is the server. */
@@ -122,12 +122,12 @@ export class Stage {
     return this.connect({}, Store.layer(RemoteBackend.layer(), this.options), ["server"])
   }
 
-  private connect<S, X>(record: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
+  private connect<S, X>(api: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
       const world = new World(this.sim, new Prng(1), yield* Effect.context())
       const network = new Network(world, { delay: 0, loss: 0 })
       const server = Layer.provide(
-        StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")), rawStore: true }),
+        StoreServer.layerWith<{}>(api, { token: Redacted.make(tokenOf("client")), rawStore: true }),
         Store.layer(this.faulty)
       )
       const servers = yield* Effect.forEach(hosts, (host) =>

@@ -90,9 +90,9 @@ class Links {
 }
 
 /** Starts a server on a store, and returns its typed client. */
-const serve = Effect.fnUntraced(function* (world: World, record: {}, store: Store) {
+const serve = Effect.fnUntraced(function* (world: World, api: {}, store: Store) {
   const network = new Network(world, { delay: 0, loss: 0 })
-  const server = StoreServer.layerWith(record, { token: Redacted.make(tokenOf("client")) })
+  const server = StoreServer.layerWith(api, { token: Redacted.make(tokenOf("client")) })
   const listen = () => network.listen(world.addHost("server"))
   yield* Effect.provideService(
     open(Layer.provide(server, WeftStore.layer(Layer.succeed(Backend, store)))),
@@ -100,7 +100,7 @@ const serve = Effect.fnUntraced(function* (world: World, record: {}, store: Stor
     listen
   )
   const connection = layerConnection(network, world.addHost("client"), ["server"], () => {})
-  return yield* open(Layer.provide(Collections.layerRemote(record), connection))
+  return yield* open(Layer.provide(Collections.layerRemote(api), connection))
 })
 
 const startProcesses = Effect.fnUntraced(function* (sim: Sim, plan: Plan, links: Links, random: Prng) {

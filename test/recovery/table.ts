@@ -18,7 +18,7 @@ export interface Row {
   readonly consume?: (report: (id: number, number: number) => void) => Step
   /** Runs in one process, beside the requests. */
   readonly background?: Step
-  /** Each process is a server of this record, and its typed client makes the calls. */
+  /** Each process is a server of this API, and its typed client makes the calls. */
   readonly served?: {}
   /** Round trips for which each request needs the hot data, beside its body. 0: it can run on the writes of the one before. */
   readonly roundTrips: number

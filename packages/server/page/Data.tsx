@@ -43,7 +43,7 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
       {
         title: "size or value",
         class: "number",
-        cell: ({ parts: [first] }) => first?.count !== undefined && count(first.count)
+        cell: ({ sections: [first] }) => first?.count !== undefined && count(first.count)
       }
     ]}
     keyOf={({ name }) => name}
@@ -68,45 +68,45 @@ export const Data = ({ params, status: { collections } }: { readonly status: Sta
 
 const OneCollection = ({ listed, params }: { readonly listed: Collection; readonly params: Params }) => {
   const collection = useDetails([listed])[0]!
-  const { kind, name, parts, problem } = collection
-  const part = parts.find((each) => each.name === params.part) ?? parts[0]
+  const { kind, name, sections, problem } = collection
+  const section = sections.find((each) => each.name === params.section) ?? sections[0]
   const here = { ...params, entry: undefined }
-  const tabs = parts.map((each) => ({
+  const tabs = sections.map((each) => ({
     title: each.name,
-    to: link("data", { name, part: each.name }),
-    isCurrent: each === part,
+    to: link("data", { name, section: each.name }),
+    isCurrent: each === section,
     count: each.count === undefined ? undefined : count(each.count)
   }))
   const size =
-    parts.length === 1 && kind !== "DCounter" && part?.count !== undefined ? ` · ${count(part.count)} ${part.name}` : ""
+    sections.length === 1 && kind !== "DCounter" && section?.count !== undefined ? ` · ${count(section.count)} ${section.name}` : ""
   return (
     <>
       <Heading title={name} note={kind + size} />
-      {kind === "DTopic" && part !== undefined && <Subscriptions collection={name} />}
+      {kind === "DTopic" && section !== undefined && <Subscriptions collection={name} />}
       <Card {...(kind === "DTopic" && { title: "Newest messages" })}>
-        {parts.length > 1 && <Tabs tabs={tabs} />}
-        {part === undefined ? (
+        {sections.length > 1 && <Tabs tabs={tabs} />}
+        {section === undefined ? (
           <Empty>{problem ?? "Loading…"}</Empty>
         ) : kind === "DMap" ? (
-          <MapEntries collection={name} part={part} here={here} />
+          <MapEntries collection={name} section={section} here={here} />
         ) : (
-          <Contents collection={name} part={part} here={here} />
+          <Contents collection={name} section={section} here={here} />
         )}
       </Card>
-      {params.entry !== undefined && part !== undefined && (
-        <EntryPanel key={params.entry} collection={name} part={part} id={params.entry} back={link("data", here)} />
+      {params.entry !== undefined && section !== undefined && (
+        <EntryPanel key={params.entry} collection={name} section={section} id={params.entry} back={link("data", here)} />
       )}
     </>
   )
 }
 
-const actionsOf = (collection: string, { actions, name: part }: Section): ReadonlyArray<Column<Row>> => {
+const actionsOf = (collection: string, { actions, name: section }: Section): ReadonlyArray<Column<Row>> => {
   const buttons = ({ id }: Row) =>
     actions.map((action) => (
       <Action
         key={action}
         confirm={action === "remove" ? "Remove it permanently?" : undefined}
-        run={(admin) => admin["Admin.change"]({ collection, part, id, action })}
+        run={(admin) => admin["Admin.change"]({ collection, section, id, action })}
         done={(wasThere) => (!wasThere ? "It was gone already." : action === "retry" ? "Requeued." : "Removed.")}
       >
         {action === "retry" ? "Retry" : "Remove"}
@@ -115,9 +115,9 @@ const actionsOf = (collection: string, { actions, name: part }: Section): Readon
   return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
 }
 
-const Contents = ({ collection, here, part }: { collection: string; part: Section; here: Params }) => {
+const Contents = ({ collection, here, section }: { collection: string; section: Section; here: Params }) => {
   const { cursor } = here
-  const answer = useValues({ collection, part: part.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
+  const answer = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
     <Values answer={answer}>
       {({ next, rows, warning }) => (
@@ -125,7 +125,7 @@ const Contents = ({ collection, here, part }: { collection: string; part: Sectio
           <Alert tone="warn">{warning}</Alert>
           <Table
             rows={rows}
-            columns={[...columnsOf(rows), ...actionsOf(collection, part)]}
+            columns={[...columnsOf(rows), ...actionsOf(collection, section)]}
             keyOf={({ id }) => id}
             empty="Nothing here."
           />

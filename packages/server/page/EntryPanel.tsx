@@ -161,7 +161,7 @@ const Shown = ({ entry }: { readonly entry: Entry }) => {
   )
 }
 
-export const EntryPanel = ({ back, part, ...address }: Address & { readonly part: Section; readonly back: string }) => {
+export const EntryPanel = ({ back, section, ...address }: Address & { readonly section: Section; readonly back: string }) => {
   const answer = useValues(address, (admin, question) => admin["Admin.entry"](question))
   return (
     <Panel title={`${address.collection}: ${address.id.replace(/^"(.+)"$/s, "$1")}`} back={back}>
@@ -176,12 +176,12 @@ export const EntryPanel = ({ back, part, ...address }: Address & { readonly part
           )
         }
       </Values>
-      {part.actions.includes("remove") && answer.value !== null && (
+      {section.actions.includes("remove") && answer.value !== null && (
         <p class="buttons last">
           <Action
             class="danger"
             confirm="Remove it permanently?"
-            run={(admin) => admin["Admin.change"]({ ...address, part: part.name, action: "remove" })}
+            run={(admin) => admin["Admin.change"]({ ...address, section: section.name, action: "remove" })}
             done={() => "Removed."}
           >
             Remove entry

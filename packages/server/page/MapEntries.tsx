@@ -95,7 +95,7 @@ const whyEmpty = ({ needsSecrets }: Rows, { search }: Params, by: By): string =>
 
 interface Props {
   readonly collection: string
-  readonly part: Section
+  readonly section: Section
   readonly here: Params
 }
 
@@ -104,11 +104,11 @@ const Listed = ({
   here,
   indexes,
   onIndexes,
-  part
+  section
 }: Props & Controls & { readonly onIndexes: (names: ReadonlyArray<string>) => void }) => {
   const { cursor, search } = here
   const by = byOf(search === undefined ? here.order : here.by)
-  const question = { collection, part: part.name, cursor, search, by, reverse: here.reverse !== undefined }
+  const question = { collection, section: section.name, cursor, search, by, reverse: here.reverse !== undefined }
   const answer = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
   const names = answer.value?.indexes
   useEffect(() => void (names && onIndexes(names)), [JSON.stringify(names)])
@@ -129,7 +129,7 @@ const Listed = ({
 }
 
 export const MapEntries = (props: Props) => {
-  const { collection, here, part } = props
+  const { collection, here, section } = props
   const [known, setKnown] = useState<ReadonlyArray<string>>()
   const [repeats, setRepeats] = useState(0)
   // If the index of the address can't be read, no response names the indexes. The choice must still lead away from it.
@@ -143,7 +143,7 @@ export const MapEntries = (props: Props) => {
           key={`${repeats} ${here.search}`}
           collection={collection}
           text={here.search}
-          size={part.count}
+          size={section.count}
           here={here}
           onIndexes={setKnown}
         />

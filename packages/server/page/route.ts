@@ -19,7 +19,7 @@ type Name =
   | "job"
   | "execution"
   | "name"
-  | "part"
+  | "section"
   | "search"
   | "by"
   | "order"

@@ -31,7 +31,7 @@ import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
-import { implemented } from "./client/records.ts"
+import { implemented } from "./client/apiIdentity.ts"
 import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/stubs.ts"
 import { counterKind } from "./collections/counter.ts"
@@ -58,8 +58,8 @@ export type { Declaration, Declarations } from "./collections/Kind.ts"
 type Served<A extends Declarations> = { readonly [N in keyof A]: NonNullable<A[N]["~handle"]> }
 
 /**
- * Returns `collections` unchanged. It compiles only if the server's record has everything that `api` declares, with the
- * same types. From then on, a client of either record also serves the remote handles of the other.
+ * Returns `collections` unchanged. It compiles only if the server's collections have everything that `api` declares,
+ * with the same types. From then on, a client of either object also serves the remote handles of the other.
  */
 export const implement = <A extends Declarations, C>(
   api: A,
@@ -79,8 +79,8 @@ export const remote = <const A extends Declarations>(api: A): Client<A> =>
   handlesOf(planOfDeclarations(api)) as Client<A>
 
 /**
- * Makes the declarations for a record of real collections. That works for every kind, but a browser bundle that imports
- * real collections contains the whole engine.
+ * Makes the declarations for an object of real collections. That works for every kind, but a browser bundle that
+ * imports real collections contains the whole engine.
  */
 export const of = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>

@@ -21,7 +21,7 @@ export interface Options
  * with `wefts://` or `wss://` for TLS. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput`
  * if an address is wrong. It does not wait for the connection: a server's refusal is the error of the first call.
  *
- * The connection serves the handles of `collections`. Clients of other records can be provided beside it.
+ * The connection serves the handles of `collections`. Clients of other APIs can be provided beside it.
  *
  * - Cost: one connection for all handles. An operation runs on the server, and costs a round trip.
  *

@@ -1,5 +1,5 @@
 /**
- * Makes collections of a store available to clients over RPC. Pass a record of the collections that your
+ * Makes collections of a store available to clients over RPC. Pass an object of the collections that your
  * application has: `rpcs` makes a typed group, `layerHandlers` serves it from their stores, and `remote` makes the same
  * handles for a client without a store.
  *
@@ -28,16 +28,16 @@ export { ServerDefect } from "./protocol/protocolError.ts"
 export { layerHandlers, type ServerOptions } from "./serve/collectionHandlers.ts"
 
 /**
- * The RPCs of a record of collections, one per operation: `"users.get"`, `"inbox.offer"`, ... Each can fail with
- * `StoreError` or `ServerDefect`.
+ * The RPCs of an API, one per operation: `"users.get"`, `"inbox.offer"`, ... Each can fail with `StoreError` or
+ * `ServerDefect`.
  */
 export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>
 ): RpcGroup.RpcGroup<Rpcs<C>> => planOf(collections).group as RpcGroup.RpcGroup<any> // the tables are the run-time side of `Rpcs`
 
 /**
- * Makes the same handles for a client. Every operation is a call over the client of this record, so give the same
- * constant to its Layer. If only clients of other records are provided, or several fit, a call fails with
+ * Makes the same handles for a client. Every operation is a call over the client of this API, so give the same
+ * constant to its Layer. If only clients of other APIs are provided, or several fit, a call fails with
  * `InvalidInput`. Pure.
  *
  * @example
@@ -48,7 +48,7 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
  * import { Client, Collections } from "@weft/server"
  * import * as StoreServer from "@weft/server/StoreServer"
  *
- * // The server and its clients share this record.
+ * // The server and its clients share this API.
  * const shop = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
  * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(Store.layerMemory))
  *

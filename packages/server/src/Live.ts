@@ -13,8 +13,8 @@ import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveClient } from "./client/live/LiveTypes.ts"
-import { connectionsIn, recordsOf } from "./client/ownConnection.ts"
-import { shown } from "./client/records.ts"
+import { connectionsIn, apisOf } from "./client/ownConnection.ts"
+import { shown } from "./client/apiIdentity.ts"
 import { currentRemote, type Remote } from "./client/Remote.ts"
 import type { RemoteQuery } from "./collections/query.ts"
 
@@ -23,7 +23,7 @@ export type { LiveClient, LiveQuery, Snapshot } from "./client/live/LiveTypes.ts
 /**
  * The live queries of the present connection. The streams of `query.live` come from the same snapshots.
  *
- * - Errors: `InvalidInput` if clients of several records are provided. Use `clientOf` then. Also if another version of
+ * - Errors: `InvalidInput` if clients of several APIs are provided. Use `clientOf` then. Also if another version of
  *   Weft has made the connection.
  * - Cost: one stream for each store in which the client has queries.
  */
@@ -31,7 +31,7 @@ export const client: Effect.Effect<LiveClient, StoreError, Remote> = Effect.flat
   Effect.withFiber(({ context }) => {
     const all = connectionsIn(context, current)
     if (all.length === 1) return Effect.succeed(current.live)
-    const message = `Live.client can't choose between the clients of ${shown(recordsOf(all))}. Use \`Live.clientOf(query)\``
+    const message = `Live.client can't choose between the clients of ${shown(apisOf(all))}. Use \`Live.clientOf(query)\``
     return Effect.fail(invalidInput(message))
   })
 )
@@ -40,7 +40,7 @@ export const client: Effect.Effect<LiveClient, StoreError, Remote> = Effect.flat
  * Like `client`, in a program with several clients. Returns the live queries of the connection that a query uses:
  * `Live.clientOf(remote.leaders)`.
  *
- * - Errors: `InvalidInput` if no client is provided for the record of the query, or several fit it.
+ * - Errors: `InvalidInput` if no client is provided for the API of the query, or several fit it.
  * - Cost: as `client`.
  */
 export const clientOf = (query: RemoteQuery<never, unknown, unknown>): Effect.Effect<LiveClient, StoreError, Remote> =>

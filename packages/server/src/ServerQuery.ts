@@ -1,6 +1,6 @@
 /**
  * Gives a read-only transaction a name and Schemas, so that clients can run it or follow its result. Put it into the
- * record of collections that you serve:
+ * API that you serve:
  *
  * ```ts
  * const leaders = ServerQuery.make("leaders", {

@@ -115,14 +115,13 @@ export interface OptionsWithCollections<R = never> extends Options, MemoryLimits
   /**
    * Also offers the whole store to every client, as `layer` does. Without tokens, whoever connects can then read and
    * change all collections, also from a web page. Users still need their rights, and end users never get the whole
-   * store. By default, only a client with an administrator's token or certificate can use more than the record of
-   * collections.
+   * store. By default, only a client with an administrator's token or certificate can use more than the API.
    */
   readonly rawStore?: boolean | undefined
 }
 
 /**
- * Offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`. The one port takes
+ * Offers an API with collections, locks, tuple spaces and functions to `Client` and `BrowserClient`. The one port takes
  * TCP and WebSockets, with the same tokens, certificates and limits. The calls run on the `Store` that this Layer is
  * given. So functions can use the workflows and all other services that you have built on that `Store`.
  *
@@ -157,7 +156,7 @@ export const layerWith = <const C extends Readonly<Record<string, unknown>>, R =
   collections: C & Check<C>,
   options: OptionsWithCollections<R> = {}
 ): Layer.Layer<SocketServer.SocketServer, StoreError, Store | Services<C> | R> =>
-  Layer.provide(Layer.effect(SocketServer.SocketServer, serveRecord<C>(collections, options)), layerServing(options))
+  Layer.provide(Layer.effect(SocketServer.SocketServer, serveApi<C>(collections, options)), layerServing(options))
 
 /** Options of a server within an HTTP server of your own, which has the port and the certificates. */
 export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>, "admin" | "host" | "port" | "tls"> {
@@ -166,7 +165,7 @@ export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>,
 }
 
 /**
- * Offers a record as `layerWith` does, but at a route of Effect's `HttpRouter`. The router must run on
+ * Offers an API as `layerWith` does, but at a route of Effect's `HttpRouter`. The router must run on
  * `NodeHttpServer`. Clients connect by `ws://` or `wss://`, with the path.
  *
  * The calls get the services of this Layer, not those of the request. If the request carries another `Store`, for
@@ -190,7 +189,7 @@ export const layerRoute = <const C extends Readonly<Record<string, unknown>>, R 
   )
 
 /**
- * Offers a record as `layerWith` does, but at a path of an HTTP server of Node. That is the result of `listen` in
+ * Offers an API as `layerWith` does, but at a path of an HTTP server of Node. That is the result of `listen` in
  * Express, and of `serve` in Hono. Their middleware does not see these connections.
  *
  * - Errors: as `layerRoute`.
@@ -205,7 +204,7 @@ export const layerMount = <const C extends Readonly<Record<string, unknown>>, R 
   )
 
 /**
- * Serves a record without a port of its own. Returns the function that accepts a connection of the user's HTTP server.
+ * Serves an API without a port of its own. Returns the function that accepts a connection of the user's HTTP server.
  */
 const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
@@ -215,7 +214,7 @@ const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unk
   // A mounted server does not know the address that it listens on. So it gets a placeholder as its `host`. That is no
   // loopback address, so the checks of tokens treat the server as open to a network, and their messages show this text.
   const mounted = { ...options, mount: server, isIdle, isMounted: true, host: "your HTTP server" }
-  yield* Effect.provideContext(serveRecord<C>(collections, mounted), yield* Layer.build(layerServing(options)))
+  yield* Effect.provideContext(serveApi<C>(collections, mounted), yield* Layer.build(layerServing(options)))
   return yield* accepting
 })
 
@@ -225,15 +224,15 @@ type AllOptions = OptionsWithCollections<unknown> & {
   readonly isIdle?: () => boolean
 }
 
-/** Serves a record from `Store`, whose backend is `Backend`, until the scope ends. */
-const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
+/** Serves an API from `Store`, whose backend is `Backend`, until the scope ends. */
+const serveApi = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   options: AllOptions
 ) {
   const { group } = planOf(collections)
   const taken = [...raw.requests.keys()].find((tag) => group.requests.has(tag))
   if (taken !== undefined) {
-    const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
+    const message = `The server itself has the call ${taken}. It was not started. Rename that member of the api`
     return yield* invalidInput(message)
   }
   const [backend, clock] = [yield* Backend, yield* Clock.Clock]
@@ -281,7 +280,7 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
   const store = yield* Store
-  // The removal of old records needs no record.
+  // The removal of old audit records is not audited.
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, IsAudited, false) : undefined
   if (schemaNumber !== undefined) auditTransactions(store, schemaNumber)
   // The server does the cleanup for users. An end user's `Store` closes when that user has left, and so can't do it.

@@ -369,7 +369,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.flatMap(this.watcher, ({ readers }) =>
       Effect.map(storedTickets, (tickets) => {
         const reading = [...readers].map(({ shown, stamp }): Interest => ({ takes: false, stamp, template: shown }))
-        const taking = tickets.map(({ record, stamp }): Interest => ({ takes: true, stamp, template: record.shown }))
+        const taking = tickets.map(({ content, stamp }): Interest => ({ takes: true, stamp, template: content.shown }))
         return [...reading, ...taking].sort((a, b) => a.stamp - b.stamp)
       })
     )

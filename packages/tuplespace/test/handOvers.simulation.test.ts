@@ -10,7 +10,7 @@ import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
 import { orphanMillis } from "../src/internal/SpaceWatcher.ts"
 import { maskPrefix, takesPrefix } from "../src/internal/SpaceKeys.ts"
-import { makeRecord } from "../src/internal/TakerTickets.ts"
+import { ticketContent } from "../src/internal/TakerTickets.ts"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 import { makeCells } from "./support/tupleModel/state.ts"
@@ -120,7 +120,7 @@ it("a ticket that no session would remove holds back a tuple only briefly", () =
         run(Operation.make(Store, label, step))
       yield* run(space.count([any, any]))
       yield* write("ticket", (tx) =>
-        cells.appendTicket(tx, cells.keys.tickets + maskPrefix(2, 0), makeRecord("lost", "n", [any, any]))
+        cells.appendTicket(tx, cells.keys.tickets + maskPrefix(2, 0), ticketContent("lost", "n", [any, any]))
       )
       yield* write("salvage", (tx) => tx.deleteRange(takesPrefix("lost"), prefixEnd(takesPrefix("lost"))))
       const taker = yield* Effect.forkScoped(run(take))

@@ -15,7 +15,7 @@ import { any, compile, is, type Predicates, where } from "../src/core/Template.t
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { takesPrefix } from "../src/internal/SpaceKeys.ts"
 import type { BuildProgress } from "../src/internal/SpaceTypes.ts"
-import { Templates, makeRecord } from "../src/internal/TakerTickets.ts"
+import { Templates, ticketContent } from "../src/internal/TakerTickets.ts"
 import { makeCells, type Tuple } from "./support/tupleModel/state.ts"
 import * as Schema from "effect/Schema"
 
@@ -47,12 +47,12 @@ class Town {
 
   wait(nonce: string, template: ReadonlyArray<unknown>, predicates: Predicates = {}): void {
     const compiled = compile(template, predicates)
-    this.commit((tx) => cells.addTicket(tx, sessionOf("p"), compiled, makeRecord("p", nonce, template)))
+    this.commit((tx) => cells.addTicket(tx, sessionOf("p"), compiled, ticketContent("p", nonce, template)))
   }
 
   /** Who is first in line for a tuple. */
   first(tuple: Tuple): string | undefined {
-    return this.look((tx) => cells.firstWaiter(tx, tuple, this.templates, new Set())?.record.nonce)
+    return this.look((tx) => cells.firstWaiter(tx, tuple, this.templates, new Set())?.content.nonce)
   }
 }
 
@@ -63,7 +63,7 @@ describe("known flaws of tuple space designs", () => {
     const changes = [
       runOperation(town.store, (tx) => cells.addTuple(tx, ["job", 2], undefined)),
       runOperation(town.store, (tx) =>
-        cells.addTicket(tx, sessionOf("p"), compile([any, any], {}), makeRecord("p", "a", [any, any]))
+        cells.addTicket(tx, sessionOf("p"), compile([any, any], {}), ticketContent("p", "a", [any, any]))
       )
     ].map((other) => applyRequest(town.store, { request: other.request, isStale: false })!.changes)
     for (const each of changes) {
@@ -83,7 +83,7 @@ describe("known flaws of tuple space designs", () => {
           tx,
           sessionOf("ghost"),
           compile(template, {}),
-          makeRecord("ghost", "g", template)
+          ticketContent("ghost", "g", template)
         )!
         return index
       })

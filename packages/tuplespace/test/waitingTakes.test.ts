@@ -17,7 +17,7 @@ import { plan } from "../src/core/matchTakers.ts"
 import { any, compile, doesMatch, is } from "../src/core/Template.ts"
 import type { Found } from "../src/internal/SpaceTypes.ts"
 import type { FoundTicket } from "../src/internal/TakerQueue.ts"
-import { makeRecord, Templates, toValue } from "../src/internal/TakerTickets.ts"
+import { ticketContent, Templates, toValue } from "../src/internal/TakerTickets.ts"
 import { WaitingTakes } from "../src/internal/WaitingTakes.ts"
 
 type Tuple = readonly [kind: string]
@@ -50,7 +50,7 @@ const dueIn = ({ tickets, tuples }: Version): ReadonlyMap<Key, Key> => {
   return due
 }
 
-const entryOf = ({ key, record }: FoundTicket): Entry => ({ key, cell: { value: toValue(record), version: 0 } })
+const entryOf = ({ key, content }: FoundTicket): Entry => ({ key, cell: { value: toValue(content), version: 0 } })
 
 class Process {
   readonly takes = new WaitingTakes<Tuple>(new Templates({}), (nonce, { tupleKey }) => this.onOffer(nonce, tupleKey))
@@ -70,7 +70,7 @@ class Process {
 
   wait(fields: ReadonlyArray<unknown>): void {
     const [now, stamp] = [this.store.at(-1)!, stampBytes(this.store.length, 0)]
-    const ticket = { stamp, key: `w${stamp}`, template: compile(fields, {}), record: makeRecord("s", stamp, fields) }
+    const ticket = { stamp, key: `w${stamp}`, template: compile(fields, {}), content: ticketContent("s", stamp, fields) }
     this.takes.add(stamp, ticket.template)
     this.waiting.set(stamp, ticket.key)
     this.store.push({ ...now, tickets: [...now.tickets, ticket] })
@@ -80,7 +80,7 @@ class Process {
   end(nonce: string, tupleKey?: Key): void {
     const { tickets, tuples } = this.store.at(-1)!
     this.store.push({
-      tickets: tickets.filter(({ record }) => record.nonce !== nonce),
+      tickets: tickets.filter(({ content }) => content.nonce !== nonce),
       tuples: tuples.filter(({ key }) => key !== tupleKey)
     })
     this.waiting.delete(nonce)

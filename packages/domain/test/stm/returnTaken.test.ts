@@ -147,7 +147,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
   it("return even if the lock of the caller was lost meanwhile", () => {
-    const recordKey = encode(["lock"])
+    const actionKey = encode(["lock"])
     const { sync, ...inner } = MemoryBackend.make()
     let afterCommit: Effect.Effect<void, StoreError> = Effect.void
     const backend = Backend.of({
@@ -157,8 +157,8 @@ describe("items of a caller that was interrupted before its result arrived", () 
     return Effect.gen(function* () {
       const { engine } = yield* Store
       yield* items.set("a", 1)
-      yield* Operation.make(Store, "lock", (tx) => tx.add(recordKey, 1))
-      const lock = { engine, recordKey, isReleased: () => false, markLost: () => {} }
+      yield* Operation.make(Store, "lock", (tx) => tx.add(actionKey, 1))
+      const lock = { engine, actionKey, isReleased: () => false, markLost: () => {} }
       const taker = yield* Effect.forkChild(Effect.provideService(items.remove("a"), Fences, [lock]))
       afterCommit = Effect.sync(() => {
         afterCommit = Effect.void
@@ -169,7 +169,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
           atMillis: 0,
           reads: [],
           ranges: [],
-          writes: [{ _tag: "Delete", key: recordKey }]
+          writes: [{ _tag: "Delete", key: actionKey }]
         })
         taker.interruptUnsafe()
       })

@@ -23,7 +23,7 @@ export interface Query {
   readonly reverse?: boolean | undefined
 }
 
-/** A part of a collection, such as the entries of a map or the dead letters of a queue. */
+/** Reads and changes the rows of a section, such as the entries of a map or the dead letters of a queue. */
 export interface Section {
   readonly name: string
   readonly count?: Read<number> | undefined
@@ -52,8 +52,8 @@ const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec
 
 const isAny = (count: number) => count > 0
 
-/** Returns the parts of a collection, the most important one first. `jobs.ts` shows job queues. */
-export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
+/** Returns the sections of a collection, the most important one first. `jobs.ts` shows job queues. */
+export const sectionsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
   const fields = (value: unknown) => fieldsBy(entry)(Result.succeed(value))
   const single = (value: Read<Row["fields"]>): ReadonlyArray<Section> => [
     { name: "value", rows: () => Effect.map(value, (fields) => ({ rows: [{ id: "", cells: {}, fields }] })) }
@@ -66,10 +66,10 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
       return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isAny) }]
     }
     case "DSet":
-      return [setPart(entry)]
+      return [setSection(entry)]
     case "DQueue":
     case "DPriorityQueue":
-      return queueParts(entry.handle, fields)
+      return queueSections(entry.handle, fields)
     case "DJobs":
       return []
     case "DList": {
@@ -83,9 +83,9 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
     case "DTopic":
       return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
-      return single(Effect.map(wholeValue(entry), fields)).map((part) => ({ ...part, count: entry.handle.get }))
+      return single(Effect.map(wholeValue(entry), fields)).map((section) => ({ ...section, count: entry.handle.get }))
     case "DCounterByKey":
-      return [countersPart(entry)]
+      return [countersSection(entry)]
     case "DDoc":
     case "DRef":
     case "DStruct":
@@ -106,7 +106,7 @@ export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef" | "DStruc
   )
 }
 
-const setPart = (entry: EntryOf<"DSet">): Section => ({
+const setSection = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",
   count: entry.handle.size,
   rows: Effect.fnUntraced(function* ({ cursor }) {
@@ -117,7 +117,7 @@ const setPart = (entry: EntryOf<"DSet">): Section => ({
   remove: (id) => Effect.flatMap(keyOf(entry, id), entry.handle.remove)
 })
 
-const countersPart = (entry: EntryOf<"DCounterByKey">): Section => ({
+const countersSection = (entry: EntryOf<"DCounterByKey">): Section => ({
   name: "counters",
   rows: Effect.fnUntraced(function* ({ cursor }) {
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
@@ -143,7 +143,7 @@ const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): R
 const stampOf = (id: string) =>
   Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
 
-const queueParts = (
+const queueSections = (
   queue: DQueue.DQueue<unknown>,
   fields: (value: unknown) => Row["fields"]
 ): ReadonlyArray<Section> => {

@@ -19,7 +19,7 @@ import { noRights } from "../auth/needs.ts"
 import { rights } from "../auth/Rights.ts"
 import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts"
-import { partsOf } from "./contents.ts"
+import { sectionsOf } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
 import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
@@ -82,9 +82,9 @@ const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: Readon
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"
 
-const partOf = Effect.fnUntraced(function* (entry: Catalog.Entry, part: string) {
-  const found = partsOf(entry).find(({ name }) => name === part)
-  return found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no part called ${JSON.stringify(part)}`))
+const sectionOf = Effect.fnUntraced(function* (entry: Catalog.Entry, section: string) {
+  const found = sectionsOf(entry).find(({ name }) => name === section)
+  return found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no section called ${JSON.stringify(section)}`))
 })
 
 const locks = (viewer: Viewer) =>
@@ -185,18 +185,18 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
       ),
     ...workflowHandlers(shared, workflow),
     "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
-    "Admin.rows": ({ collection, part, reveal, ...query }) =>
+    "Admin.rows": ({ collection, section, reveal, ...query }) =>
       any(collection).pipe(
-        Effect.flatMap((entry) => partOf(entry, part)),
+        Effect.flatMap((entry) => sectionOf(entry, section)),
         Effect.flatMap(({ rows }) => rows(query)),
         revealIf(reveal)
       ),
     "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
       Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
-    "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, part }) {
-      const change = (yield* partOf(yield* any(collection, "write"), part))[action]
+    "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }) {
+      const change = (yield* sectionOf(yield* any(collection, "write"), section))[action]
       return yield* (
-        change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(part)} have no ${action}. Nothing was changed`)
+        change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
       )
     }),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {

@@ -20,7 +20,7 @@ export const splitByNeed = (kinds: ReadonlyArray<readonly [name: string, kind: s
   const skipped = new Set(others.map(([name]) => name))
   return {
     opened: kinds.map(([name]) => name).filter((name) => !skipped.has(name)),
-    others: others.map(([name, kind]): Collection => ({ name, kind, parts: [], isOnlyName: true }))
+    others: others.map(([name, kind]): Collection => ({ name, kind, sections: [], isOnlyName: true }))
   }
 }
 

@@ -20,7 +20,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { isStoreFailure } from "@weft/domain/internal/errors"
 import type { Collection, Status, Subscription, Workflow } from "../protocol/operators/AdminAnswers.ts"
 import { maxRows, Problem, Queue } from "../protocol/operators/AdminAnswers.ts"
-import { partsOf } from "./contents.ts"
+import { sectionsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
 import type { LostWorkers } from "./lostWorkers.ts"
 import { manyAtOnce } from "./manyCollections.ts"
@@ -124,10 +124,10 @@ const orElse = <A>(read: Read<A>, fallback: (why: string) => NoInfer<A>): Read<A
     Effect.catchDefect((defect) => Effect.succeed(fallback(String(defect))))
   )
 
-const withoutParts = (entry: AnyEntry, problem: string): Collection => ({
+const withoutSections = (entry: AnyEntry, problem: string): Collection => ({
   name: entry.name,
   kind: kindOf(entry),
-  parts: [],
+  sections: [],
   problem
 })
 
@@ -137,21 +137,21 @@ const withoutParts = (entry: AnyEntry, problem: string): Collection => ({
  */
 const readCollection = Effect.fnUntraced(function* (viewer: Viewer, entry: AnyEntry) {
   if (entry.kind === "DJobs" || isSpace(kindOf(entry))) return undefined
-  if (entry.kind === "unreadable") return withoutParts(entry, entry.reason)
+  if (entry.kind === "unreadable") return withoutSections(entry, entry.reason)
   const { kind, name } = entry
   const actions = mayWrite(viewer, name) ? (["retry", "remove"] as const) : []
-  const parts = yield* Effect.forEach(partsOf(entry), (part) =>
-    Effect.map(part.count ?? Effect.undefined, (count) => ({
-      name: part.name,
+  const sections = yield* Effect.forEach(sectionsOf(entry), (section) =>
+    Effect.map(section.count ?? Effect.undefined, (count) => ({
+      name: section.name,
       count,
-      actions: actions.filter((action) => part[action] !== undefined)
+      actions: actions.filter((action) => section[action] !== undefined)
     }))
   )
-  return { name, kind, parts }
+  return { name, kind, sections }
 })
 
 export const collectionOf = (viewer: Viewer, entry: AnyEntry): Read<Collection | undefined> =>
-  orElse<Collection | undefined>(readCollection(viewer, entry), (why) => withoutParts(entry, why))
+  orElse<Collection | undefined>(readCollection(viewer, entry), (why) => withoutSections(entry, why))
 
 /**
  * Checks findings against the Schemas of the response. A user who may write a collection can store anything in its
@@ -171,7 +171,7 @@ const check = (look: Look, viewer: Viewer, entry: AnyEntry, workflow: Workflows.
     return { ...found, collection: yield* readCollection(viewer, entry) }
   })
   return orElse<Findings>(checked, (why) => ({
-    collection: withoutParts(entry, why),
+    collection: withoutSections(entry, why),
     problems: [cannotRead(entry.name, why)]
   }))
 }

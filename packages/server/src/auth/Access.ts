@@ -24,7 +24,7 @@ import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, type Part, successor } from "@weft/domain/core/keys/Key"
 import { encode, stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
-import { modesRecordPrefix } from "@weft/domain/core/locks/CoordinationCells"
+import { modesActionPrefix } from "@weft/domain/core/locks/CoordinationCells"
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { originKey } from "@weft/domain/core/locks/TokenRules"
 import * as Stats from "@weft/domain/core/reports/Stats"
@@ -73,18 +73,17 @@ const sessionOf = (key: Key, prefix: Key): string | undefined => {
 export const isTicket = (key: Key): boolean => key.startsWith(locks) || key.startsWith(modeLocks)
 
 /**
- * Each request for a lock or a semaphore has a *record*: the cleanup action that removes the request's tickets. If
- * `key` is the key of such a record, this returns its session, the prefix of that session's records, and the kind of
- * action that the record must have.
+ * If `key` belongs to the cleanup action of a request for a lock or a semaphore, returns its session, its prefix, and
+ * the kind that the action must have.
  */
-export const recordAt = (key: Key) => {
+export const lockActionAt = (key: Key) => {
   const sid = sessionOf(key, cleanup)
   if (sid === undefined) return undefined
-  const slots = [
-    { sid, prefix: LockCells.recordPrefix(sid), kind: "unlock" },
-    { sid, prefix: modesRecordPrefix(sid), kind: "ticket" }
+  const candidates = [
+    { sid, prefix: LockCells.actionPrefix(sid), kind: "unlock" },
+    { sid, prefix: modesActionPrefix(sid), kind: "ticket" }
   ] as const
-  return slots.find(({ prefix }) => key.startsWith(prefix))
+  return candidates.find(({ prefix }) => key.startsWith(prefix))
 }
 
 export class Access {
@@ -223,10 +222,10 @@ export class Access {
     const checked = checkAction(value)
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
     const { action, prefixes } = checked
-    const record = recordAt(key)
+    const expected = lockActionAt(key)
     const areIn = (ranges: ReadonlyArray<KeyRange>) => prefixes.every((each) => isCovered(ranges, keysBelow(each)))
-    if (record === undefined) return action.kind !== "unlock" && areIn(this.writable)
-    if (action.kind !== record.kind || key.length !== record.prefix.length + stampLength) return false
+    if (expected === undefined) return action.kind !== "unlock" && areIn(this.writable)
+    if (action.kind !== expected.kind || key.length !== expected.prefix.length + stampLength) return false
     if (action.kind === "ticket")
       return action.prefix.startsWith(modeLocks) && isNames(action.prefix, 3) && areIn(this.tickets)
     return (

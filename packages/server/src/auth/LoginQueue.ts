@@ -37,7 +37,7 @@ export class LoginQueue {
 
   /**
    * Runs a check when its address is next. Returns `None` if it has run for too long. A check that has begun
-   * keeps its slot if the caller is interrupted, because a Promise would go on, too.
+   * keeps its permit if the caller is interrupted, because a Promise would go on, too.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
     const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.untilLate(), Effect.succeedNone))

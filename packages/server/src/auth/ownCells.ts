@@ -5,8 +5,8 @@
  * - A session has both of its cells, `exists` and `heartbeat`, or none. So the processes that watch heartbeats notice
  *   when it is dead.
  * - A user has at most `maxSessions` sessions, because each of these processes reads them all.
- * - Each request for a lock has a *record*: the cleanup action that names its tickets. A record must be created by an
- *   append, so the user can't choose its stamp. The tickets with that stamp must be exactly those that the record
+ * - Each request for a lock has a cleanup action that names its tickets. The action must be created by an
+ *   append, so the user can't choose its stamp. The tickets with that stamp must be exactly those that the action
  *   names. So a user can't touch the tickets of others, and none of its own outlives its session.
  *
  * The check needs stored cells. The server reads them first, and the commit checks that they are unchanged.
@@ -23,7 +23,7 @@ import type { Value } from "@weft/domain/core/values/Value"
 import { decodeString } from "@weft/domain/core/values/ValueCodec"
 import { checkAction } from "@weft/domain/internal"
 import { Overloaded } from "@weft/domain/StoreError"
-import { isTicket, recordAt } from "./Access.ts"
+import { isTicket, lockActionAt } from "./Access.ts"
 
 /**
  * How many sessions one user may have open through the raw store. The sessions that servers hold for that user's
@@ -70,7 +70,7 @@ export type Verdict =
 /** What the server has read for the checks of a batch. */
 export interface Stored {
   readonly version: Version
-  readonly records: ReadonlyMap<Key, Cell | undefined>
+  readonly actions: ReadonlyMap<Key, Cell | undefined>
   /** How many sessions the user has: the number of cells in the range `sessionsOf(user)`. */
   readonly sessions: number
 }
@@ -79,7 +79,7 @@ export const sessionsOf = (user: string): Range => ({ ...Cells.rangeOf(exists, u
 
 /** The check of one commit, and what it needs to have read. */
 export interface OwnCellsCheck {
-  readonly records: ReadonlyArray<Key>
+  readonly actions: ReadonlyArray<Key>
   readonly opensSessions: boolean
   readonly verdict: (stored: Stored) => Verdict
 }
@@ -89,19 +89,19 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
   const written = writtenBy(request.writes)
   if (written.size === 0) return undefined
   const changed = [...written.keys()].filter((key) => !isAppended(key))
-  // A commit that grants a lock changes a ticket, but only reads the ticket's record. So if a commit changes tickets,
-  // the records that it reads are needed for the check, too.
+  // A commit that grants a lock changes a ticket, but only reads the ticket's cleanup action. So if a commit changes
+  // tickets, the cleanup actions that it reads are needed for the check, too.
   const named = changed.some(isTicket) ? [...changed, ...request.reads.map(({ key }) => key)] : changed
-  const records = new Set(named.filter((key) => recordAt(key) !== undefined))
+  const actions = new Set(named.filter((key) => lockActionAt(key) !== undefined))
   const opened = changed.filter((key) => key.startsWith(exists) && written.get(key) !== undefined).length
   const verdict = (stored: Stored): Verdict => {
     if (opened > 0 && opened + stored.sessions > maxSessions) return { _tag: "TooManySessions" }
-    const versionOf = (key: Key) => stored.records.get(key)?.version ?? 0
-    // Look for a read that the check can't rely on: a record that the client has read at another version than the
-    // server, or a speculative read (`after`) of a record or of a session whose heartbeat the commit writes.
+    const versionOf = (key: Key) => stored.actions.get(key)?.version ?? 0
+    // Look for a read that the check can't rely on: a cleanup action that the client has read at another version than
+    // the server, or a speculative read (`after`) of an action or of a session whose heartbeat the commit writes.
     const stale = request.reads.find(
       ({ after, key, version }) =>
-        (records.has(key) && (after !== undefined || version !== versionOf(key))) ||
+        (actions.has(key) && (after !== undefined || version !== versionOf(key))) ||
         (key.startsWith(exists) && after !== undefined && written.has(heartbeat + key.slice(exists.length)))
     )
     // The client's transaction must run again. To get that, the server sends a commit that is sure to conflict: it has
@@ -110,15 +110,15 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
       const reads = [{ key: stale.key, version: Number.MAX_SAFE_INTEGER }]
       return { _tag: "Allowed", request: { ...request, reads, writes: [] } }
     }
-    const before = new Map([...records].map((key) => [key, stored.records.get(key)?.value]))
+    const before = new Map([...actions].map((key) => [key, stored.actions.get(key)?.value]))
     const key = unpairedKey(written, request) ?? unownedKey(written, before)
     if (key !== undefined) return { _tag: "Forbidden", key: isAppended(key) ? key.slice(0, -stampLength) : key }
     // Add the server's own reads to the commit, so that it conflicts if any of them has changed since the check.
-    const reads = [...request.reads, ...[...records].map((each) => ({ key: each, version: versionOf(each) }))]
+    const reads = [...request.reads, ...[...actions].map((each) => ({ key: each, version: versionOf(each) }))]
     const counted = opened === 0 ? [] : [{ ...Cells.rangeOf(exists, user), version: stored.version }]
     return { _tag: "Allowed", request: { ...request, reads, ranges: [...request.ranges, ...counted] } }
   }
-  return { records: [...records], opensSessions: opened > 0, verdict }
+  return { actions: [...actions], opensSessions: opened > 0, verdict }
 }
 
 /**
@@ -139,28 +139,30 @@ const unpairedKey = (written: Written, { reads }: CommitRequest): Key | undefine
   return undefined
 }
 
-/** Returns the keys of all tickets that these records name, each with the session of its record. */
-const ticketsOf = (records: Iterable<readonly [Key, Value | undefined]>): ReadonlyMap<Key, string> => {
+/** Returns the keys of all tickets that these cleanup actions name, each with the session of its action. */
+const ticketsOf = (actions: Iterable<readonly [Key, Value | undefined]>): ReadonlyMap<Key, string> => {
   const tickets = new Map<Key, string>()
-  for (const [key, value] of records) {
-    const record = recordAt(key)
-    if (record === undefined || value === undefined) continue
-    for (const prefix of checkAction(value)?.prefixes ?? []) tickets.set(prefix + key.slice(-stampLength), record.sid)
+  for (const [key, value] of actions) {
+    const action = lockActionAt(key)
+    if (action === undefined || value === undefined) continue
+    for (const prefix of checkAction(value)?.prefixes ?? []) tickets.set(prefix + key.slice(-stampLength), action.sid)
   }
   return tickets
 }
 
-/** Returns the key of a record or a ticket that breaks the third rule at the top of this file, or `undefined`. */
+/**
+ * Returns the key of a cleanup action or a ticket that breaks the third rule at the top of this file, or `undefined`.
+ */
 const unownedKey = (written: Written, stored: Written): Key | undefined => {
   const before = ticketsOf(stored)
   const after = ticketsOf(new Map([...stored, ...written]))
   for (const [key, value] of written) {
-    // A record that is not stored yet may only be created by an append.
+    // A cleanup action that is not stored yet may only be created by an append.
     if (stored.has(key) && stored.get(key) === undefined && value !== undefined) return key
     if (!isTicket(key)) continue
     if (value === undefined ? !before.has(key) : !isTicketOf(after.get(key), key, value)) return key
   }
-  // A ticket that no record names any more must be deleted in the same commit.
+  // A ticket that no cleanup action names any more must be deleted in the same commit.
   return [...before.keys()].find((key) => !after.has(key) && !written.has(key))
 }
 

@@ -1,6 +1,6 @@
 /**
  * Keeps the callers of a server that offers collections away from the rest of its store, the raw store. Only an
- * administrator who has proved it gets past the record, unless the owner has set `rawStore`.
+ * administrator who has proved it gets more than the API, unless the owner has set `rawStore`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -12,7 +12,7 @@ import { refusals } from "./refusals.ts"
 import type { Identities, Identity } from "./Authenticator.ts"
 import { reportDenial } from "./withRefusals.ts"
 
-/** Whether the caller may use more of the store than the server's record. A user still needs its rights. */
+/** Whether the caller may use more of the store than the server's API. A user still needs its rights. */
 export const ReachesRawStore = Context.Reference<boolean>("@weft/server/ReachesRawStore", { defaultValue: () => false })
 
 /**
@@ -26,7 +26,7 @@ export const reachesRawStore = (
 
 export const notOffered = (what: string): StoreError =>
   denied(
-    `This server offers only its record of collections, and not ${what}. Nothing was read or written. Use an administrator's token, or start the server with the option \`rawStore\` (--raw-store)`,
+    `This server offers only its API, and not ${what}. Nothing was read or written. Use an administrator's token, or start the server with the option \`rawStore\` (--raw-store)`,
     { code: "NotOffered" }
   )
 

@@ -62,8 +62,8 @@ const problemOf = (options: Options): Problem | undefined => {
   const needsToken = (token ?? users ?? login) !== undefined
   if (isMounted === true && !needsToken && allowAnyone !== true)
     return {
-      danger: "Anyone who reaches your HTTP server could use the whole record",
-      advice: "Set `login` or tokens. If the record is public, set `allowAnyone`"
+      danger: "Anyone who reaches your HTTP server could use the whole API",
+      advice: "Set `login` or tokens. If the API is public, set `allowAnyone`"
     }
   if (needsToken && login === undefined && tokensOf(options).length === 0)
     return {

@@ -147,7 +147,7 @@ const verdictsOn = (
 ): Effect.Effect<ReadonlyArray<Verdict>, StoreError.StoreError> => {
   const forbidden = requests.map((request) => access?.forbiddenKey(request))
   const checks = requests.map((request, i) => (forbidden[i] === undefined ? checkOwnCells(user, request) : undefined))
-  const keys = [...new Set(checks.flatMap((check) => check?.records ?? []))]
+  const keys = [...new Set(checks.flatMap((check) => check?.actions ?? []))]
   const ranges = checks.some((check) => check?.opensSessions) ? [sessionsOf(user)] : []
   const decide = (stored: Stored) =>
     requests.map((request, i): Verdict => {
@@ -158,11 +158,11 @@ const verdictsOn = (
     })
   if (keys.length + ranges.length === 0) return Effect.succeed(decide(nothingStored))
   return Effect.map(backend.read({ keys, ranges }), ({ cells, ranges: [sessions = []], version }) =>
-    decide({ records: new Map(keys.map((key, i) => [key, cells[i]])), sessions: sessions.length, version })
+    decide({ actions: new Map(keys.map((key, i) => [key, cells[i]])), sessions: sessions.length, version })
   )
 }
 
-const nothingStored: Stored = { records: new Map(), sessions: 0, version: 0 }
+const nothingStored: Stored = { actions: new Map(), sessions: 0, version: 0 }
 
 const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => ({
   _tag: "Refused",

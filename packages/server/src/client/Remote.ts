@@ -57,7 +57,7 @@ import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.
 import { isInMutation, LiveQueries } from "./live/LiveQueries.ts"
 import type { LiveClient, LiveQuery } from "./live/LiveTypes.ts"
 import type { SentMutation } from "./live/SentMutations.ts"
-import type { RecordIdentity } from "./records.ts"
+import type { ApiIdentity } from "./apiIdentity.ts"
 import { Servers } from "./Servers.ts"
 
 /** How a connection retries calls. */
@@ -86,8 +86,8 @@ export interface RemoteOptions {
 export interface RemoteShape {
   /** The version of the copy of Weft that has made the connection. */
   readonly weftVersion: string
-  /** The record for whose handles the connection was made. */
-  readonly record: RecordIdentity
+  /** The API for whose handles the connection was made. */
+  readonly api: ApiIdentity
   /**
    * Calls an operation that has one result, or collects the elements of a stream. Upkeep, such as a release, does not
    * count towards `maxCalls`, and is sent even if the caller has lost its locks.
@@ -106,10 +106,10 @@ export interface RemoteShape {
   readonly follow: <A, E>(query: LiveQuery<A, E>) => Stream.Stream<A, E | StoreError>
 }
 
-/** The connection of a client. If a program has several, each remote handle uses that of its own record. */
+/** The connection of a client. If a program has several, each remote handle uses that of its own API. */
 export class Remote extends Context.Service<Remote, RemoteShape>()("@weft/Store/remote") {}
 
-/** Returns the innermost connection, of any record. Fails if another version of Weft has made it. */
+/** Returns the innermost connection, of any API. Fails if another version of Weft has made it. */
 export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Effect.flatMap(Remote, (remote) =>
   ifSameVersion("the connection", remote.weftVersion, remote)
 )
@@ -125,7 +125,7 @@ const maxTimeoutMillis = deduplicationMillis / 2
 
 /** Makes a connection for a group, over the protocol in the context. `routes` has each tag of the group. */
 export const make = (
-  record: RecordIdentity,
+  api: ApiIdentity,
   group: RpcGroup.RpcGroup<any>,
   routes: ReadonlyMap<string, Route>,
   options: RemoteOptions = {}
@@ -133,7 +133,7 @@ export const make = (
   Effect.gen(function* () {
     const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
     const maxPending = wholeOption("maxPendingMutations", options.maxPendingMutations ?? 1000)
-    const live = new LiveQueries(record, client, yield* Servers, (yield* RpcClient.Protocol).supportsAck, maxPending)
+    const live = new LiveQueries(api, client, yield* Servers, (yield* RpcClient.Protocol).supportsAck, maxPending)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({
@@ -182,7 +182,7 @@ export const make = (
         )
       )
 
-    return { weftVersion, record, call, session, feed, outages, live, follow }
+    return { weftVersion, api, call, session, feed, outages, live, follow }
   })
 
 /**

@@ -242,8 +242,8 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
       // The response is too large for one message. The server has sent a ticket, by which the client fetches it in
       // chunks.
       if (typeof response === "string") {
-        const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
-        return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
+        const elements = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
+        return Effect.map(Stream.runCollect(elements), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
       }
       clock.observe(response.nowMillis, mark)
       store.note(response.version, response.nowMillis)

@@ -2,13 +2,13 @@
  * Finds the connection of a remote handle, in a program that may be the client of several services.
  *
  * Each client's Layer provides `Remote`, so the last one replaces the others there. It therefore also provides its
- * connection under the key of its record. Two clients of one record have the same key, and the inner one replaces the
+ * connection under the key of its API. Two clients of one API have the same key, and the inner one replaces the
  * outer one, as with any service.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import { keyPrefix, matches, notInLayer, type Origin, severalConnections } from "./records.ts"
+import { keyPrefix, matches, notInLayer, type Origin, severalConnections } from "./apiIdentity.ts"
 import { currentRemote, Remote, type RemoteShape } from "./Remote.ts"
 
 /** Returns the connection of one handle. Calls, streams, leases and locks all get theirs from this effect. */
@@ -24,20 +24,20 @@ export const over = <A, E>(remote: RemoteShape, calls: Effect.Effect<A, E, Remot
 
 /** Returns what the Layer of a client provides. */
 export const servicesOf = (remote: RemoteShape): Context.Context<Remote> =>
-  Context.add(Context.make(Remote, remote), Context.Service<never, RemoteShape>(remote.record.key), remote)
+  Context.add(Context.make(Remote, remote), Context.Service<never, RemoteShape>(remote.api.key), remote)
 
-/** Returns one connection for each record that has a client. `current` is the service `Remote`. */
+/** Returns one connection for each API that has a client. `current` is the service `Remote`. */
 export const connectionsIn = (context: Context.Context<never>, current: RemoteShape): ReadonlyArray<RemoteShape> => {
   const all = [current]
   for (const [key, other] of context.mapUnsafe) {
-    if (key.startsWith(keyPrefix) && key !== current.record.key) all.push(other)
+    if (key.startsWith(keyPrefix) && key !== current.api.key) all.push(other)
   }
   return all
 }
 
 export const ownConnection = (origin: Origin): OwnConnection =>
   Effect.flatMap(currentRemote, (current) =>
-    current.record === origin.record
+    current.api === origin.api
       ? Effect.succeed(current)
       : Effect.withFiber((fiber) =>
           fiber.getRef(Pinned) === current
@@ -48,11 +48,11 @@ export const ownConnection = (origin: Origin): OwnConnection =>
 
 const choose = (origin: Origin, all: ReadonlyArray<RemoteShape>): Effect.Effect<RemoteShape, StoreError> => {
   for (const match of matches) {
-    const fitting = all.filter(({ record }) => match(origin, record))
+    const fitting = all.filter(({ api }) => match(origin, api))
     if (fitting.length === 1) return Effect.succeed(fitting[0]!)
-    if (fitting.length > 1) return Effect.fail(severalConnections(origin.tag, recordsOf(fitting)))
+    if (fitting.length > 1) return Effect.fail(severalConnections(origin.tag, apisOf(fitting)))
   }
-  return Effect.fail(notInLayer(origin.tag, recordsOf(all)))
+  return Effect.fail(notInLayer(origin.tag, apisOf(all)))
 }
 
-export const recordsOf = (connections: ReadonlyArray<RemoteShape>) => connections.map(({ record }) => record)
+export const apisOf = (connections: ReadonlyArray<RemoteShape>) => connections.map(({ api }) => api)

@@ -1,9 +1,9 @@
 /**
  * The types and helpers with which the other files of this folder describe a kind of collection for RPC.
  *
- * What a server offers over RPC is a record of members, and each member is of one kind: a map, a queue, a tuple space
- * and so on. A kind has a table of operations, and a function that makes the client's handle from it. The Schemas in
- * the table give the types of both sides, so a wrong one does not compile.
+ * Each member of a server's API is of one kind: a map, a queue, a tuple space and so on. A kind has a table of
+ * operations, and a function that makes the client's handle from it. The Schemas in the table give the types of both
+ * sides, so a wrong one does not compile.
  *
  * The *mode* of an operation says how a retry treats it. A `read` or a `wait` may run again. A `write` takes effect
  * once. So does a `take`, whose items are also requeued if its caller is interrupted. A `feed` is a stream.
@@ -23,7 +23,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Resume } from "../client/calls/resume.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
-import type { Origin } from "../client/records.ts"
+import type { Origin } from "../client/apiIdentity.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import type { Mode } from "../protocol/calls/Mode.ts"
@@ -190,7 +190,7 @@ export const feed = <
 })
 
 /** The payload, the result and the own errors of an operation. */
-type PartsOf<O> = O extends Call<infer P, infer A, infer E> | Feed<infer P, infer A, infer E>
+type TypesOf<O> = O extends Call<infer P, infer A, infer E> | Feed<infer P, infer A, infer E>
   ? { readonly payload: P; readonly success: A; readonly error: E }
   : never
 
@@ -207,14 +207,14 @@ export interface Stub<T> {
   /** Calls an operation with one result. The times of `options` join the payload, in milliseconds. */
   readonly send: <N extends NamesOf<T, { readonly mode: Call<any, any, any>["mode"] }>>(
     operation: N,
-    payload: PartsOf<T[N]>["payload"],
+    payload: TypesOf<T[N]>["payload"],
     options?: OfferOptions
-  ) => Effect.Effect<PartsOf<T[N]>["success"], PartsOf<T[N]>["error"] | StoreError, Remote>
+  ) => Effect.Effect<TypesOf<T[N]>["success"], TypesOf<T[N]>["error"] | StoreError, Remote>
   /** Opens a stream. */
   readonly listen: <N extends NamesOf<T, { readonly mode: "feed" }>>(
     operation: N,
-    payload: PartsOf<T[N]>["payload"]
-  ) => Stream.Stream<PartsOf<T[N]>["success"], PartsOf<T[N]>["error"] | StoreError, Remote>
+    payload: TypesOf<T[N]>["payload"]
+  ) => Stream.Stream<TypesOf<T[N]>["success"], TypesOf<T[N]>["error"] | StoreError, Remote>
 }
 
 /** A query, as a server runs it for live readers. */
@@ -232,7 +232,7 @@ export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" |
   readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
 }
 
-/** One member of a record, as RPC sees it. */
+/** One member of an API, as RPC sees it. */
 export interface Member {
   /** The name by which users have rights. */
   readonly name: string
@@ -261,7 +261,7 @@ export interface Declaration<out H, out O> {
   readonly "~handle"?: H
 }
 
-/** Declarations, by the names that they have in the server's record. A client may leave out what it does not use. */
+/** Declarations, by the names that they have in the server's API. A client may leave out what it does not use. */
 export type Declarations = Readonly<Record<string, Declaration<unknown, unknown>>>
 
 /** The types of a member: its table, the handle of a client, and the services that the server needs for it. */

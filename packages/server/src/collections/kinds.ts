@@ -1,5 +1,5 @@
 /**
- * Lists the kinds of members that a server offers over RPC, and derives the types for a record of members from their
+ * Lists the kinds of members that a server offers over RPC, and derives the types for an API from their
  * tables.
  */
 import { hasProperty } from "effect/Predicate"
@@ -96,10 +96,10 @@ type RpcOf<Tag extends string, O> =
 
 type RpcsOf<N extends string, T> = { [O in keyof T & string]: RpcOf<`${N}.${O}`, T[O]> }[keyof T & string]
 
-/** The RPCs of a record of collections: `"users.get"`, `"inbox.offer"` and so on. */
+/** The RPCs of an API: `"users.get"`, `"inbox.offer"` and so on. */
 export type Rpcs<C> = { [N in keyof C & string]: RpcsOf<N, TypesOf<C[N]>["table"]> }[keyof C & string]
 
-/** The same record with handles that call a server. */
+/** The same API with handles that call a server. */
 export type Client<C> = { readonly [N in keyof C]: TypesOf<C[N]>["client"] }
 
 /** The stores that the handlers need, and the services of functions and queries. */

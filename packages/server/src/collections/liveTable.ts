@@ -1,6 +1,6 @@
 /**
  * The calls that carry the live queries of a client (`protocol/live/liveFrames.ts`). `open` streams the results, and
- * `change` changes which queries that stream has. `plan.ts` adds them to a record, once for each store that has
+ * `change` changes which queries that stream has. `plan.ts` adds them to an API, once for each store that has
  * queries.
  */
 import * as Schema from "effect/Schema"

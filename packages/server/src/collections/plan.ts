@@ -1,5 +1,5 @@
 /**
- * Derives a *plan* from a record of collections: its members, each with its table of operations, and the RPC group with
+ * Derives a *plan* from an API: its members, each with its table of operations, and the RPC group with
  * one RPC for each operation. Client and server make the same plan, so they agree on all tags and Schemas.
  */
 import * as Schema from "effect/Schema"
@@ -7,7 +7,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { identityOf, type RecordIdentity } from "../client/records.ts"
+import { identityOf, type ApiIdentity } from "../client/apiIdentity.ts"
 import { writes } from "../protocol/calls/Mode.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
@@ -20,8 +20,8 @@ import { checkedPayload } from "./sentFields.ts"
 import { signatureMembers } from "./signatureTable.ts"
 
 export interface Plan {
-  readonly record: RecordIdentity
-  /** By their names in the record. The calls of a member are tagged `tag.operation`. */
+  readonly api: ApiIdentity
+  /** By their names in the API. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
   /**
    * `members`, and those that Weft adds: one that compares signatures, and for each store one with the calls of
@@ -33,11 +33,11 @@ export interface Plan {
 
 const commonFailures = failuresOf(undefined)
 
-/** `isOfRecord`: the payload may have keys or values of the application. */
-const rpcOf = (tag: string, isOfRecord: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
+/** `isOfApi`: the payload may have keys or values of the application. */
+const rpcOf = (tag: string, isOfApi: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
     payload:
-      writes(mode) || isOfRecord
+      writes(mode) || isOfApi
         ? checkedPayload(payload, hasArguments)
         : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
@@ -47,7 +47,7 @@ const rpcOf = (tag: string, isOfRecord: boolean, hasArguments: boolean, { error,
 
 const plans = sharedByCopies("plans", () => new WeakMap<object, Plan>())
 
-/** Makes the plan of a record once. Throws `TypeError` if a member is of no kind. */
+/** Makes the plan of an API once. Throws `TypeError` if a member is of no kind. */
 export const planOf = (collections: object): Plan => planBy(collections, memberOf)
 
 /** The same without the list of all kinds, which a bundler can then leave out. */
@@ -70,11 +70,11 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
       rpcOf(`${tag}.${name}`, tag in collections, signature !== undefined, operation)
     )
   )
-  const record = identityOf(
+  const api = identityOf(
     // A declaration of `Api.of` stands for its real handle.
     new Map(Object.entries(collections).map(([tag, handle]) => [tag, handle["~handle"] ?? handle]))
   )
-  const plan = { record, members, served, group: RpcGroup.make(...rpcs) }
+  const plan = { api, members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)
   return plan
 }

@@ -14,10 +14,10 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/live/LiveTypes.ts"
 import { withUnchangedParts } from "../client/live/unchanged.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
-import type { Origin } from "../client/records.ts"
+import type { Origin } from "../client/apiIdentity.ts"
 import type { Remote } from "../client/Remote.ts"
 import { outdated, signatureOf } from "../protocol/calls/signatures.ts"
-import { valueMark } from "../protocol/live/liveFrames.ts"
+import { valuePrefix } from "../protocol/live/liveFrames.ts"
 import { failuresOf, ServerDefect } from "../protocol/protocolError.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
@@ -64,13 +64,13 @@ const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCo
  * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
  * The first character of a result's text tells a value from an error.
  */
-const liveQueriesOf = <P, A, E>({ record, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
+const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
   const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
   const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(outdated(name, String(Cause.squash(cause))))
   const decode = (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
-    if (text.startsWith(valueMark)) {
+    if (text.startsWith(valuePrefix)) {
       const value = decodeValue(text.slice(1))
       if (Exit.isFailure(value)) return unreadable(value.cause)
       return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
@@ -83,7 +83,7 @@ const liveQueriesOf = <P, A, E>({ record, tag }: Origin, { error, name, payload,
     const encoded = encode(args)
     const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
     const refusal = Exit.isSuccess(encoded) ? undefined : Exit.fail(invalidInput(`${tag}.live was not sent: ${text}`))
-    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, record, payload: text, refusal, decode } }
+    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, api, payload: text, refusal, decode } }
   }
 }
 

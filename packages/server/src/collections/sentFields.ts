@@ -76,7 +76,7 @@ const misfit = (why: string): object => {
 export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boolean): Schema.Codec<object, unknown> => {
   const struct: Schema.Constraint = Schema.Struct(areArguments ? argumentFields(fields) : fields)
   let made: Schema.Codec<object, Schema.Json> | undefined
-  // The cast is right: a payload is a struct, and the types of a served record allow no services.
+  // The cast is right: a payload is a struct, and the types of a served API allow no services.
   const codec = () => (made ??= JsonCodec.of(struct) as Schema.Codec<object, Schema.Json>)
   const known = (json: unknown) => Object.fromEntries(Object.entries(json as object).filter(([name]) => name in fields))
   const decode = (json: unknown) =>

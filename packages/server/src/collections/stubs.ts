@@ -1,6 +1,6 @@
 /**
- * Makes the handles and the connection of a client, from the plan of a record (`plan.ts`). A handle calls the
- * operations of its table through a *stub*, which turns each of them into a call over the connection of its record.
+ * Makes the handles and the connection of a client, from the plan of an API (`plan.ts`). A handle calls the
+ * operations of its table through a *stub*, which turns each of them into a call over the connection of its API.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -62,18 +62,18 @@ const stubOf = (
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
-    const parts = Stream.unwrap(Effect.map(connection, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+    const elements = Stream.unwrap(Effect.map(connection, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
     // The first element of a stream that begins "now" is its start position. From then on it misses no change, which
     // `reportListening` tells whoever waits for that.
-    const reporting = Stream.onFirst(parts, () => reportListening)
+    const reporting = Stream.onFirst(elements, () => reportListening)
     return Stream.catchIf(reporting, isServerDefect, Stream.die)
   }
 })
 
-export const handlesOf = ({ members, record }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
+export const handlesOf = ({ api, members }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
   Object.fromEntries(
     members.map(([tag, member]) => {
-      const origin = { record, tag }
+      const origin = { api, tag }
       return [tag, member.client(stubOf(tag, member, ownConnection(origin), call), origin)]
     })
   )
@@ -92,7 +92,7 @@ export const layerRemoteOf = (
 ): Layer.Layer<Remote, never, RpcClient.Protocol> =>
   Layer.effectContext(
     Effect.suspend(() => {
-      const { group, record, served } = plan()
+      const { api, group, served } = plan()
       const routes = served.flatMap(([tag, { name, signature, store, table }]) =>
         Object.entries(table).map(([operation, { isUpkeep = false, mode, runs }]) => {
           const isTransaction = store !== undefined && runs === undefined
@@ -108,6 +108,6 @@ export const layerRemoteOf = (
           return [`${tag}.${operation}`, route] as const
         })
       )
-      return Effect.map(makeRemote(record, group, new Map(routes), options), servicesOf)
+      return Effect.map(makeRemote(api, group, new Map(routes), options), servicesOf)
     })
   )

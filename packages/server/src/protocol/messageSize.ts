@@ -111,8 +111,8 @@ export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSe
     makeUnsafe: (options) => {
       const parser = serialization.makeUnsafe(options)
       /**
-       * Streams whose part was too long, and was replaced by an error. Their handlers still wait for the client to
-       * acknowledge that part. So the next `decode` adds an `Interrupt` for each.
+       * Streams whose chunk was too long, and was replaced by an error. Their handlers still wait for the client to
+       * acknowledge that chunk. So the next `decode` adds an `Interrupt` for each.
        */
       let ended: Array<unknown> = []
       return {

@@ -1,5 +1,5 @@
 /**
- * Makes the RPC handlers for the typed calls of a server. A *member* is one entry of the server's record, such as a map
+ * Makes the RPC handlers for the typed calls of a server. A *member* is one entry of the server's API, such as a map
  * or a function. Each operation in a member's table (`collections/`) gets a handler, which runs it with rights, limits
  * and deduplication, and in the order of its pipeline.
  */
@@ -228,11 +228,11 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
       const call = new MemberCall(member, others, undefined, permitPart, request)
       const refusal = refusalOf(member.name, payload)
       if (refusal !== undefined) return Stream.fromEffect(Effect.catch(permitPart(Effect.fail(refusal)), fail))
-      const parts = streamReportingDefects(
+      const elements = streamReportingDefects(
         label,
         Stream.suspend(() => operation.run(payload, call))
       )
-      const discreet = Stream.catch(right === "own" ? parts : permit(parts), (error) => Stream.fromEffect(fail(error)))
+      const discreet = Stream.catch(right === "own" ? elements : permit(elements), (error) => Stream.fromEffect(fail(error)))
       const opened = streamUnderHeaders(stores, headers, discreet)
       return Stream.unwrap(atStore(member.store, headers, false, Effect.succeed(opened)))
     })
@@ -271,7 +271,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   })
 }
 
-/** The handlers of a record. Each connection must provide its `Caller`. */
+/** The handlers of an API. Each connection must provide its `Caller`. */
 export const layerTypedHandlers = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   limits: ServerOptions
@@ -298,8 +298,8 @@ export const layerTypedHandlers = <const C extends Readonly<Record<string, unkno
 }
 
 /**
- * Serves the group of a record of collections from their stores. A user may use only what its rights allow. On a
- * transport without users, every client may use the whole record, unless you give the option `login`.
+ * Serves the group of an API from the stores of its members. A user may use only what its rights allow. On a
+ * transport without users, every client may use the whole API, unless you give the option `login`.
  */
 export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

@@ -170,7 +170,7 @@ it.live("the page and the command line read every kind of collection", () =>
     for (const [line, printed] of Object.entries(expected)) assert.strictEqual(yield* weft(...line.split(" ")), printed)
     assert.match(yield* weft("get", "tags", "c"), /^2 /)
     assert.include(yield* weft("get", "inbox"), "`weft queue list` reads this one")
-    const { rows } = yield* admin["Admin.rows"]({ collection: "visits", part: "value" })
+    const { rows } = yield* admin["Admin.rows"]({ collection: "visits", section: "value" })
     assert.deepStrictEqual(rows[0]!.fields, { value: 42 })
   }).pipe(Effect.scoped, Effect.provide(served()))
 )
@@ -192,6 +192,6 @@ it.live("the status opens only a page of plain collections, but misses no queue 
       50
     )
     const [tags] = yield* admin["Admin.collections"]({ names: ["tags", "missing"] })
-    assert.strictEqual(tags!.parts[0]!.count, 1)
+    assert.strictEqual(tags!.sections[0]!.count, 1)
   }).pipe(Effect.scoped, Effect.provide(served()))
 )

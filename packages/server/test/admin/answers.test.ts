@@ -165,7 +165,7 @@ describe("jobs", () => {
 })
 
 describe("an entry", () => {
-  const entries = { collection: "people", part: "entries" }
+  const entries = { collection: "people", section: "entries" }
   const seven = { collection: "people", id: "7" }
 
   for (const isOwn of [false, true]) {
@@ -303,10 +303,10 @@ it.live("no view reads more cells of a larger store", () => {
       admin["Admin.jobs"]({ queue: "mails", list: "waiting" }),
       admin["Admin.job"]({ queue: "mails", id: "7" }),
       admin["Admin.schedules"]({ queue: "mails" }),
-      admin["Admin.rows"]({ collection: "people", part: "entries" }),
-      admin["Admin.rows"]({ collection: "people", part: "entries", search: "p1", by: { index: "email" } }),
+      admin["Admin.rows"]({ collection: "people", section: "entries" }),
+      admin["Admin.rows"]({ collection: "people", section: "entries", search: "p1", by: { index: "email" } }),
       admin["Admin.entry"]({ collection: "people", id: "7" }),
-      admin["Admin.rows"]({ collection: "news", part: "messages" }),
+      admin["Admin.rows"]({ collection: "news", section: "messages" }),
       admin["Admin.subscriptions"]({ collection: "news" })
     ]
     for (const [i, view] of views.entries()) {
@@ -314,7 +314,7 @@ it.live("no view reads more cells of a larger store", () => {
       yield* Effect.orDie(view)
       assert.isTrue(cells > 0 && cells < 1_000, `view ${i} has read ${cells} cells`)
     }
-    const { rows } = yield* admin["Admin.rows"]({ collection: "news", part: "messages" })
+    const { rows } = yield* admin["Admin.rows"]({ collection: "news", section: "messages" })
     assert.deepStrictEqual(rows[0]?.fields, { value: `${size}` })
     assert.deepInclude((yield* admin["Admin.subscriptions"]({ collection: "news" }))[0], { unread: 500, hasMore: true })
   }).pipe(Effect.scoped, Effect.provide(served({}, counted)))

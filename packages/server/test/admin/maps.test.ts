@@ -63,7 +63,7 @@ const list = Effect.fnUntraced(function* (question: { by?: By; reverse?: boolean
   const rows: Array<Row> = []
   let cursor: string | undefined
   do {
-    const page = yield* admin["Admin.rows"]({ collection: "people", part: "entries", ...question, cursor })
+    const page = yield* admin["Admin.rows"]({ collection: "people", section: "entries", ...question, cursor })
     rows.push(...page.rows)
     cursor = page.next
   } while (cursor !== undefined)
@@ -103,7 +103,7 @@ describe.each([
           expect(yield* ids(text, true)).toEqual([2])
         }
         const by = { index: "token" }
-        const hidden = yield* (yield* client)["Admin.rows"]({ collection: "people", part: "entries", by })
+        const hidden = yield* (yield* client)["Admin.rows"]({ collection: "people", section: "entries", by })
         expect(hidden).toMatchObject({ rows: [], needsSecrets: true })
         expect(yield* list({ by, search: "SECRET-2" })).toEqual([])
         expect(yield* list({ by, search: "SECRET-2", reveal: true })).toEqual([2])

@@ -60,18 +60,18 @@ describe("the page", () => {
         [["mails", 1]]
       )
       assert.deepStrictEqual(
-        found.map(({ kind, name, parts }) => [name, kind, parts[0]?.count]),
+        found.map(({ kind, name, sections }) => [name, kind, sections[0]?.count]),
         [
           ["inbox", "DQueue", 0],
           ["people", "DMap", 1]
         ]
       )
-      const { rows } = yield* admin["Admin.rows"]({ collection: "people", part: "entries" })
+      const { rows } = yield* admin["Admin.rows"]({ collection: "people", section: "entries" })
       assert.deepStrictEqual(rows, [{ id: '"ada"', cells: { key: "ada" }, fields: { age: 36 } }])
-      const [dead] = (yield* admin["Admin.rows"]({ collection: "inbox", part: "dead" })).rows
+      const [dead] = (yield* admin["Admin.rows"]({ collection: "inbox", section: "dead" })).rows
       assert.include(String(dead?.cells["error"]), "no such address")
-      assert.isTrue(yield* admin["Admin.change"]({ collection: "inbox", part: "dead", id: dead!.id, action: "retry" }))
-      assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", part: "waiting" })).rows, 1)
+      assert.isTrue(yield* admin["Admin.change"]({ collection: "inbox", section: "dead", id: dead!.id, action: "retry" }))
+      assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", section: "waiting" })).rows, 1)
       const { requests: locks } = yield* admin["Admin.locks"]()
       assert.isTrue(
         locks.some(
@@ -97,7 +97,7 @@ describe("the page", () => {
         code: "stored-b"
       })
       const admin = yield* client
-      const where = { collection: "codes", part: "entries" }
+      const where = { collection: "codes", section: "entries" }
       const [row] = (yield* admin["Admin.rows"](where)).rows
       assert.deepStrictEqual([row?.cells, row?.fields], [{ key: "stored-a" }, { code: "stored-b" }])
       assert.isTrue(yield* admin["Admin.change"]({ ...where, id: row!.id, action: "remove" }))

@@ -32,7 +32,7 @@ type Call = Effect.Effect<unknown, Effect.Error<ReturnType<Admin["Admin.status"]
 
 const changes = (admin: Admin, version: number): ReadonlyArray<Call> => [
   admin["Admin.edit"]({ collection: "notes", id: '"a"', version, value: "changed" }),
-  admin["Admin.change"]({ collection: "notes", part: "entries", id: '"a"', action: "remove" }),
+  admin["Admin.change"]({ collection: "notes", section: "entries", id: '"a"', action: "remove" }),
   admin["Admin.changeJob"]({ queue: "mails", id: "m1", action: "cancel" }),
   admin["Admin.changeQueue"]({ queue: "mails", action: "pause" }),
   admin["Admin.changeJobs"]({ queue: "mails", list: "cancelled", action: "remove" })
@@ -72,14 +72,14 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     const seen = yield* everything(ada)
     assert.notInclude(JSON.stringify(seen), "secret")
     const [{ collections, mayWrite, queues }, , locks, clients] = seen
-    assert.deepStrictEqual([mayWrite, queues[0]!.mayWrite, collections[0]!.parts[0]!.actions], [false, false, []])
+    assert.deepStrictEqual([mayWrite, queues[0]!.mayWrite, collections[0]!.sections[0]!.actions], [false, false, []])
     assert.deepStrictEqual([locks.total, clients.total], [0, 0])
     const { readOnly, version } = yield* note(ada)
     assert.isDefined(readOnly)
     yield* assertDenied([
       ...changes(ada, version),
       ...["secret items", "missing", rights.name].map((collection) =>
-        ada["Admin.rows"]({ collection, part: "waiting" })
+        ada["Admin.rows"]({ collection, section: "waiting" })
       ),
       ada["Admin.searchEntries"]({ collection: rights.name, text: "ada" }),
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),

@@ -50,10 +50,10 @@ it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and ca
       const [queue, list] = ["workflow/runs/Flow", "completed"] as const
       const answers = (reveal?: boolean) =>
         Effect.all({
-          rows: admin["Admin.rows"]({ collection: "logins", part: "entries", reveal }),
+          rows: admin["Admin.rows"]({ collection: "logins", section: "entries", reveal }),
           entry: admin["Admin.entry"]({ collection: "keys", id: "1", reveal }),
-          items: admin["Admin.rows"]({ collection: "line", part: "waiting", reveal }),
-          journal: admin["Admin.rows"]({ collection: "workflow/journal", part: "entries", reveal }),
+          items: admin["Admin.rows"]({ collection: "line", section: "waiting", reveal }),
+          journal: admin["Admin.rows"]({ collection: "workflow/journal", section: "entries", reveal }),
           jobs: admin["Admin.jobs"]({ queue: "jobs", list, reveal }),
           job: admin["Admin.job"]({ queue: "jobs", id: "j", reveal }),
           schedules: admin["Admin.schedules"]({ queue: "jobs", reveal }),

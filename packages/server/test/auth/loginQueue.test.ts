@@ -11,9 +11,9 @@ const poolOf = (size: number, millis: number) => {
   const users: Array<string> = []
   const lookUp = (user: string) =>
     Effect.flatMap(Clock.currentTimeMillis, (now) => {
-      const slot = users.push(user) % size
-      freeAt[slot] = Math.max(now, freeAt[slot]!) + millis
-      return Effect.as(Effect.sleep(freeAt[slot] - now), forEver(user))
+      const index = users.push(user) % size
+      freeAt[index] = Math.max(now, freeAt[index]!) + millis
+      return Effect.as(Effect.sleep(freeAt[index] - now), forEver(user))
     })
   return { lookUp, users }
 }
@@ -49,14 +49,14 @@ it("addresses are served round-robin, a page that has left costs no lookup, and 
     yield* Effect.andThen(Effect.replicateEffect(page("many", { address: "192.0.2.1" }), 3), Effect.sleep(100))
     yield* page("ada", { address: "192.0.2.2", isService: true })
     yield* Effect.sleep(2000)
-    // A lookup that has begun keeps its slot.
+    // A lookup that has begun keeps its permit.
     expect(users).toEqual(["left"])
     yield* Effect.sleep(20_000)
     expect(users).toEqual(["left", "many", "ada", "many", "many"])
   })
 })
 
-it("a lookup that hangs gives up its slot, and its page tries again", () => {
+it("a lookup that hangs gives up its permit, and its page tries again", () => {
   const lookups = [Effect.never, Effect.succeed(forEver("ada"))]
   return onSite(
     () => lookups.shift()!,

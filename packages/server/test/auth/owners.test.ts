@@ -115,7 +115,7 @@ const unlock = Cells.cleanupValue({ kind: "unlock", tree, nodes: shop, holding: 
 const ticketOf = (sid: string) => new Value(encodeString(sid, 0))
 const append = (prefix: Key, value: Value): Write => ({ _tag: "Append", prefix, index: 0, suffix: "", value })
 const ticketsOfShop = (sid: string) => LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketOf(sid)))
-const lockShop = (sid: string) => [append(LockCells.recordPrefix(sid), unlock), ...ticketsOfShop(sid)]
+const lockShop = (sid: string) => [append(LockCells.actionPrefix(sid), unlock), ...ticketsOfShop(sid)]
 
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
 
@@ -225,21 +225,21 @@ describe("a user", () => {
         const { ada, below, bob } = yield* served(worker, worker)
         yield* bob.holds((hold) => Lock.write("/shop").withLock(hold))
         const theirs = below(tree).map(({ key }) => key)
-        const record = LockCells.recordPrefix("ada/x") + LockCells.stampOf(theirs[0]!)
+        const actionKey = LockCells.actionPrefix("ada/x") + LockCells.stampOf(theirs[0]!)
         const attacks: ReadonlyArray<ReadonlyArray<Write>> = [
           theirs.map(remove),
-          [remove(record), ...theirs.map(remove)],
-          [set(record, unlock)],
-          [set(record, unlock), ...theirs.map((key) => set(key, ticketOf("ada/x")))],
-          [set(Cells.cleanupPrefix("ada/x") + LockCells.stampOf(record), unlock)],
+          [remove(actionKey), ...theirs.map(remove)],
+          [set(actionKey, unlock)],
+          [set(actionKey, unlock), ...theirs.map((key) => set(key, ticketOf("ada/x")))],
+          [set(Cells.cleanupPrefix("ada/x") + LockCells.stampOf(actionKey), unlock)],
           [append(Cells.cleanupPrefix("ada/x"), Cells.cleanupValue({ kind: "remove", keys: theirs }))],
           [{ _tag: "DeleteRange", start: theirs[1]!, end: prefixEnd(theirs[1]!) }],
           ticketsOfShop("ada/x"),
-          [append(LockCells.recordPrefix("ada/x"), unlock), ...ticketsOfShop("bob/x")]
+          [append(LockCells.actionPrefix("ada/x"), unlock), ...ticketsOfShop("bob/x")]
         ]
         for (const writes of attacks) expect(yield* ada.send(writes), JSON.stringify(writes)).toBe("Denied")
         expect(yield* ada.send([...open("ada/x"), ...lockShop("ada/x")])).toBe("Committed")
-        const [own] = below(LockCells.recordPrefix("ada/x"))
+        const [own] = below(LockCells.actionPrefix("ada/x"))
         const tickets = LockCells.ticketKeys(tree, shop, LockCells.stampOf(own!.key))
         expect(yield* ada.send([remove(own!.key), remove(tickets[0]!)])).toBe("Denied")
         expect(yield* ada.send([own!.key, ...tickets].map(remove))).toBe("Committed")

@@ -82,7 +82,7 @@ it("this file knows all groups of RPCs", () => {
   const groups = fs
     .globSync("**/*.ts", { cwd: sources })
     .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
-  // `plan.ts` makes the group of a record. Only the page serves `AdminRpcs`.
+  // `plan.ts` makes the group of an API. Only the page serves `AdminRpcs`.
   expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
     "AdminRpcs",
     "CatalogRpcs",
@@ -156,7 +156,7 @@ it("an administrator reaches the raw store, and others do with the option", () =
     })
   ))
 
-it("a flow reaches no queue outside the record", () =>
+it("a flow reaches no queue outside the API", () =>
   run(
     Effect.gen(function* () {
       const { at, local } = yield* serve()
@@ -179,7 +179,7 @@ it("a flow reaches no queue outside the record", () =>
     })
   ))
 
-it("an administrator's flow may have children outside the record", () =>
+it("an administrator's flow may have children outside the API", () =>
   run(
     Effect.gen(function* () {
       const { at, local } = yield* serve({ token })
@@ -189,7 +189,7 @@ it("an administrator's flow may have children outside the record", () =>
     })
   ))
 
-it("tuples move into no space outside the record", () =>
+it("tuples move into no space outside the API", () =>
   run(
     Effect.gen(function* () {
       const { at, local } = yield* serve()

@@ -14,7 +14,7 @@ import { rights } from "../../src/Rights.ts"
 import { redactErrors } from "../../src/serve/errors/redactErrors.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
-import { desk, layerOf, serveRecord } from "../support/clients.ts"
+import { desk, layerOf, serveApi } from "../support/clients.ts"
 import { reasonOf } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
 
@@ -60,7 +60,7 @@ const served = Effect.gen(function* () {
     changes: (request) => (faults.ofAll ? Stream.fail(faults.ofAll) : memory.changes(request))
   }
   const token = Redacted.make("administrator")
-  const { port } = yield* serveRecord(app, failing, { login, token, rawStore: false })
+  const { port } = yield* serveApi(app, failing, { login, token, rawStore: false })
   const url = `ws://127.0.0.1:${port}`
   return {
     faults,

@@ -329,7 +329,7 @@ describe("a user who may write to one collection", () => {
         { ...restore, registry: target },
         { ...restore, index: [target] }
       ]),
-      // The holder of a lock would take these for the record of its request.
+      // The holder of a lock would take these for the cleanup action of its request.
       { kind: "remove", keys: [], tree: secret, nodes: [] } as never,
       { kind: "unlock", tree: own, nodes: [], prefix: secret } as never,
       { ...requeue, backoff: { delayed: null, tail: "", millis: 0 } } as never

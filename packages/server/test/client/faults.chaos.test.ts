@@ -29,7 +29,7 @@ import {
   linkTo,
   type Opened,
   serveDesk,
-  serveRecord,
+  serveApi,
   simulated,
   when
 } from "../support/clients.ts"
@@ -298,7 +298,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         afterCommit = () => void (link.losesResponses = true)
         const adding = yield* Effect.forkChild(Effect.flip(use(handles.total.add(1))))
         yield* when(() => link.losesResponses)
-        link.target = yield* serveRecord({ note: desk.note }, store, { rawStore: false })
+        link.target = yield* serveApi({ note: desk.note }, store, { rawStore: false })
         link.cut()
         expect((yield* Fiber.join(adding)).reason._tag).toBe("CommitUnknown")
         expect(yield* Effect.provide(desk.total.get, Store.layer(layerOf(store)))).toBe(2)

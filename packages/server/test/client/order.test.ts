@@ -21,7 +21,7 @@ import { maxLeadMillis, toHeaders } from "../../src/protocol/calls/callId.ts"
 import { orderHeader, orderToText } from "../../src/protocol/calls/callOrder.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
-import { layerOf, linkTo, serveRecord, simulated, when } from "../support/clients.ts"
+import { layerOf, linkTo, serveApi, simulated, when } from "../support/clients.ts"
 
 const log = DList.make("log", { value: Schema.Int })
 const cells = DMap.make("cells", { key: Schema.Int, value: Schema.Int })
@@ -64,8 +64,8 @@ const next = ServerFunction.make("next", {
   })
 })
 
-const record = { cells, draft, log, next, put, step, wait }
-const remote = Collections.remote(record)
+const api = { cells, draft, log, next, put, step, wait }
+const remote = Collections.remote(api)
 
 /**
  * Two servers, whose store is 10 ms away. `onCommit` runs before each batch of the first that writes. The client's clock
@@ -85,13 +85,13 @@ const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
       return Effect.andThen(isWrite ? state.onCommit : Effect.void, Effect.delay(store.commit(requests), 10))
     }
   })
-  const [first, second] = [yield* serveRecord(record, far(true)), yield* serveRecord(record, far(false))]
+  const [first, second] = [yield* serveApi(api, far(true)), yield* serveApi(api, far(false))]
   const link = yield* linkTo(first)
   const clock = yield* Clock.Clock
   const clientClock: Clock.Clock = Object.create(clock, {
     currentTimeMillisUnsafe: { value: () => clock.currentTimeMillisUnsafe() + state.aheadMillis }
   })
-  const client = Layer.build(Client.layer(record, `weft://127.0.0.1:${link.port}`, options))
+  const client = Layer.build(Client.layer(api, `weft://127.0.0.1:${link.port}`, options))
   const context = yield* Effect.provideService(client, Clock.Clock, clientClock)
   const use = Effect.provideContext(context)
   const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
@@ -237,7 +237,7 @@ it("on a store in memory, a late copy does nothing, and a copy of a call that ha
     Effect.gen(function* () {
       const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
       const inMemory = { log, space }
-      const { port } = yield* serveRecord(inMemory, MemoryBackend.layer(), { rawStore: false })
+      const { port } = yield* serveApi(inMemory, MemoryBackend.layer(), { rawStore: false })
       const connect = Effect.flatMap(
         Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}` })),
         (connection) => Effect.provideContext(RpcClient.make(Collections.rpcs(inMemory)), connection)
@@ -266,9 +266,9 @@ it("on a store in memory, a late copy does nothing, and a copy of a call that ha
 it("a copy of a mutation runs only when it is next, whatever its connection has seen", () =>
   simulated(
     Effect.gen(function* () {
-      const { port } = yield* serveRecord(record, MemoryBackend.layer(), { rawStore: false })
+      const { port } = yield* serveApi(api, MemoryBackend.layer(), { rawStore: false })
       const connection = yield* Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}` }))
-      const client = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(record)), connection)
+      const client = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(api)), connection)
       const copy = (number: number, previous: number, needs = 0) => {
         const order = orderToText({ pipeline: "page", number, previous, followsUnknown: false, isMutation: true })
         const headers = { ...toHeaders({ series: `s${number}`, sequence: 1 }), [orderHeader]: order }

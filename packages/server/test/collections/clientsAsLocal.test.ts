@@ -85,11 +85,11 @@ it("a template may have any value of the space's Schema", () =>
 it("a write whose result the client can't read says that it has taken effect", () =>
   run(
     Effect.gen(function* () {
-      const recordOf = (value: Schema.Codec<any>) => ({
+      const apiOf = (value: Schema.Codec<any>) => ({
         list: DList.make("list", { value }),
         ref: DRef.make("ref", { value, initial: 0 })
       })
-      const [theirs, ours] = [recordOf(Schema.Finite), recordOf(Schema.Int)]
+      const [theirs, ours] = [apiOf(Schema.Finite), apiOf(Schema.Int)]
       const { client, local } = yield* twoServers(theirs)
       const { use } = yield* client({ collections: ours })
       const { list, ref } = Collections.remote(ours)

@@ -6,7 +6,7 @@ import { DQueue, Lock, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { serveRecord } from "../support/clients.ts"
+import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const served = { orders: DQueue.make("orders", { value: Schema.Int }), locks: Lock.make("locks") }
@@ -21,6 +21,6 @@ const program = Effect.gen(function* () {
 })
 
 it("a client can read and lock inside Effect.tx, but not write", () =>
-  Effect.flatMap(serveRecord(served, MemoryBackend.make()), ({ port }) =>
+  Effect.flatMap(serveApi(served, MemoryBackend.make()), ({ port }) =>
     Effect.provide(program, Client.layer(served, `weft://127.0.0.1:${port}`))
   ).pipe(run))

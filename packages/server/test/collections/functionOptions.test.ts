@@ -13,7 +13,7 @@ import * as Collections from "../../src/Collections.ts"
 import * as Login from "../../src/Login.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import type * as StoreServer from "../../src/StoreServer.ts"
-import { serveRecord } from "../support/clients.ts"
+import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const price = DRef.make("secret price", { value: Schema.Int, initial: 0 })
@@ -60,7 +60,7 @@ const remote = Collections.remote(Api.implement(api, shop))
 
 const connect = (scheme: string, options?: StoreServer.OptionsWithCollections) =>
   Layer.unwrap(
-    Effect.map(serveRecord(shop, MemoryBackend.make(), options), ({ port }) =>
+    Effect.map(serveApi(shop, MemoryBackend.make(), options), ({ port }) =>
       Client.layer(shop, `${scheme}://127.0.0.1:${port}`)
     )
   )

@@ -12,7 +12,7 @@ import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { serveRecord } from "../support/clients.ts"
+import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const served = { orders: DQueue.make("orders", { value: Schema.Int }), locks: Lock.make("locks") }
@@ -41,6 +41,6 @@ const program = Effect.gen(function* () {
 })
 
 it("a client can read in the function of a workflow, but write and lock only in a step", () =>
-  Effect.flatMap(serveRecord(served, MemoryBackend.make()), ({ port }) =>
+  Effect.flatMap(serveApi(served, MemoryBackend.make()), ({ port }) =>
     Effect.provide(program, Layer.provideMerge(workflows, Client.layer(served, `weft://127.0.0.1:${port}`)))
   ).pipe(run))

@@ -7,14 +7,14 @@ import { checkListening, listened, sourcesOf } from "@weft/domain/test/collectio
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { serveRecord } from "../support/clients.ts"
+import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 it("a client of a slow server misses nothing that a client of another server writes", () =>
   Effect.gen(function* () {
     const store = MemoryBackend.make()
     const connect = (backend: typeof store) =>
-      Effect.flatMap(serveRecord(listened, backend), ({ port }) =>
+      Effect.flatMap(serveApi(listened, backend), ({ port }) =>
         Layer.build(Client.layer(listened, `weft://127.0.0.1:${port}`))
       )
     const reader = yield* connect(FarStore.remote(store, { there: Effect.sleep(10) }))

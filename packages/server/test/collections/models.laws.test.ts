@@ -16,7 +16,7 @@ import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { layerOf, serveRecord } from "../support/clients.ts"
+import { layerOf, serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 import { type Call, effectOf, endOf, spoilt } from "../support/spoiltCalls.ts"
 
@@ -73,17 +73,17 @@ describe.for(schemes)("%s", (scheme) => {
       Effect.gen(function* () {
         const store = MemoryBackend.make()
         // The types of one kind stand for all.
-        const record = { it: subject.make() as DRef.DRef<number> }
+        const api = { it: subject.make() as DRef.DRef<number> }
         // The models run on a clock that stands still.
         yield* TestClock.setTime(startMillis)
-        const { port } = yield* serveRecord(record, store)
-        const client = yield* Layer.build(Client.layer(record, `${scheme}://127.0.0.1:${port}`))
+        const { port } = yield* serveApi(api, store)
+        const client = yield* Layer.build(Client.layer(api, `${scheme}://127.0.0.1:${port}`))
         const seed = Prng.chooseSeed() + schemes.indexOf(scheme)
         yield* CollectionSuite.check(
-          withBadInput(subject, record.it),
+          withBadInput(subject, api.it),
           seed,
           steps,
-          () => Collections.remote(record).it
+          () => Collections.remote(api).it
         ).pipe(Effect.provide([Store.layer(layerOf(store)), Layer.succeedContext(client)]))
       }).pipe(Effect.provide(TestClock.layer()))
     )

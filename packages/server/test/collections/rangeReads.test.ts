@@ -6,7 +6,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { expiring, readModelLaw } from "@weft/domain/test/collections/readModelLaw"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { serveRecord } from "../support/clients.ts"
+import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const Uuid = Schema.String.check(Schema.isUUID())
@@ -16,7 +16,7 @@ const mixed = Schema.Union([
   Schema.Tuple([Schema.BigInt, Schema.Int]),
   Schema.Tuple([Schema.Date, Schema.Int, Schema.Int])
 ])
-const record = {
+const api = {
   tasks: expiring,
   events: DMap.make("events", { key: Schema.Tuple([Schema.Date, Uuid]), value: Schema.Int }),
   labels: DMap.make("labels", {
@@ -25,14 +25,14 @@ const record = {
   }),
   mixed: DMap.make("mixed", { key: mixed, value: Schema.Int })
 }
-const remote = Collections.remote(record)
+const remote = Collections.remote(api)
 
 describe.for(["weft", "ws"])("%s", (scheme) => {
   const asClient = (program: Effect.Effect<unknown, unknown, Effect.Services<typeof remote.events.size>>) =>
     run(
       Effect.gen(function* () {
-        const { port } = yield* serveRecord(record, MemoryBackend.make())
-        yield* Effect.provideContext(program, yield* Layer.build(Client.layer(record, `${scheme}://127.0.0.1:${port}`)))
+        const { port } = yield* serveApi(api, MemoryBackend.make())
+        yield* Effect.provideContext(program, yield* Layer.build(Client.layer(api, `${scheme}://127.0.0.1:${port}`)))
       })
     )
 

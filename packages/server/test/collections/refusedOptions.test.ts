@@ -9,7 +9,7 @@ import * as Client from "../../src/Client.ts"
 import { Remote } from "../../src/client/Remote.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
-import { layerOf, serveRecord } from "../support/clients.ts"
+import { layerOf, serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const value = Schema.String
@@ -66,7 +66,7 @@ it.each<[string, Calls]>([
   ]
 ])("%s: nothing is changed", (_, calls) => {
   const backend = MemoryBackend.make()
-  const client = Effect.map(serveRecord(local, backend), ({ port }) => Client.layer(local, `ws://127.0.0.1:${port}`))
+  const client = Effect.map(serveApi(local, backend), ({ port }) => Client.layer(local, `ws://127.0.0.1:${port}`))
   return Effect.gen(function* () {
     const { jobs, map, queue, set, topic } = local
     yield* Effect.all([jobs.add("a", { group: "a" }), map.set("a", "a"), set.add("a"), topic.publish("a")])

@@ -256,21 +256,21 @@ const observe = Effect.fnUntraced(function* (handle: object, { content, prepare 
 it.each(Object.entries(kinds))("%s", (_, kind) =>
   Effect.gen(function* () {
     // The types of one kind stand for all.
-    const record = { it: kind.make() as DRef.DRef<number> }
+    const api = { it: kind.make() as DRef.DRef<number> }
     const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
     const port = yield* Effect.provideContext(
-      serve(Collections.rpcs(record), Collections.layerHandlers(record, patient)),
+      serve(Collections.rpcs(api), Collections.layerHandlers(api, patient)),
       ofServer
     )
     const connection = yield* TestClock.withLive(
-      Layer.build(Collections.layerRemote(record).pipe(Layer.provide(protocol(port))))
+      Layer.build(Collections.layerRemote(api).pipe(Layer.provide(protocol(port))))
     )
     const differences: Array<string> = []
     for (const [method, ...valid] of kind.calls) {
       for (const args of [valid, ...(spoilt(valid) as ReadonlyArray<typeof valid>)]) {
         const call: Call = [method, ...args]
-        const local = yield* observe(record.it, kind, call)
-        const remote = yield* Effect.provideContext(observe(Collections.remote(record).it, kind, call), connection)
+        const local = yield* observe(api.it, kind, call)
+        const remote = yield* Effect.provideContext(observe(Collections.remote(api).it, kind, call), connection)
         if (local !== remote)
           differences.push(
             `${inspect(call, { depth: 4, breakLength: Infinity, compact: true })}\n  local:  ${local}\n  remote: ${remote}`

@@ -42,7 +42,7 @@ it("refuses an operation that does not fit its Schemas, and a call that does not
   expectTypeOf(handle).returns.toEqualTypeOf<Effect.Effect<number, Negative | StoreError, Collections.Remote>>()
 })
 
-it("derives the RPCs, the handles and the services of a record", () => {
+it("derives the RPCs, the handles and the services of an API", () => {
   const collections = {
     users: DMap.indexed("users", {
       key: Schema.BigInt,

@@ -14,13 +14,13 @@ import { world } from "./world.ts"
 const edits = DCounter.make("edits")
 
 /** On these servers, a sleep of one of the `times` lasts until `pass` ends it. */
-const start = Effect.fnUntraced(function* (record: object, times: ReadonlyArray<number>) {
+const start = Effect.fnUntraced(function* (api: object, times: ReadonlyArray<number>) {
   const host = yield* Clock.Clock
   const ends = new Map(times.map((millis) => [millis, Latch.makeUnsafe()]))
   const clock: Clock.Clock = Object.assign(Object.create(host), {
     sleep: (time: Duration.Duration) => ends.get(Duration.toMillis(time))?.await ?? host.sleep(time)
   })
-  const made = yield* Effect.provideService(world(record, { failoverMillis: 100_000 }), Clock.Clock, clock)
+  const made = yield* Effect.provideService(world(api, { failoverMillis: 100_000 }), Clock.Clock, clock)
   return { ...made, pass: (millis: number) => ends.get(millis)!.release }
 })
 
@@ -31,15 +31,15 @@ it.each(["authorize", "run"])("a live query whose `%s` hangs starts again, with 
       const hang = Effect.onInterrupt(Effect.never, () => Effect.sync(() => counts.interrupted++))
       const step = (name: string) => () => (name === hung && ++counts.begun <= 2 ? hang : Effect.succeed(true))
       const options = { payload: {}, success: Schema.Boolean, authorize: step("authorize"), run: step("run") }
-      const record = { board: ServerQuery.make("board", options) }
+      const api = { board: ServerQuery.make("board", options) }
       const times = [firstRestartMillis, 2 * firstRestartMillis]
       const lines: Array<string> = []
-      const { client, holdEnds, pass } = yield* start(record, times).pipe(
+      const { client, holdEnds, pass } = yield* start(api, times).pipe(
         Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])),
         Effect.provideService(References.MinimumLogLevel, "Warn")
       )
       const { live, valueOf } = yield* client()
-      const board = Collections.remote(record).board.with({})
+      const board = Collections.remote(api).board.with({})
       live.subscribe(board)
       yield* until(() => counts.begun === 1)
       yield* holdEnds.open
@@ -56,11 +56,11 @@ it.each(["ws", "weft"])("a server shuts down although an effect of `onCommit` ha
     Effect.gen(function* () {
       const begun = Latch.makeUnsafe()
       const body = Effect.andThen(edits.add(1), Tx.onCommit(Effect.andThen(begun.open, Effect.never)))
-      const record = { edit: ServerFunction.make("edit", { payload: {}, success: Schema.Void, run: () => body }) }
+      const api = { edit: ServerFunction.make("edit", { payload: {}, success: Schema.Void, run: () => body }) }
       const servers = yield* Scope.make()
-      const { client, pass } = yield* Scope.provide(start(record, [shutdownGraceMillis]), servers)
+      const { client, pass } = yield* Scope.provide(start(api, [shutdownGraceMillis]), servers)
       const { use } = yield* client({}, scheme)
-      yield* Effect.forkDetach(use(Collections.remote(record).edit({})))
+      yield* Effect.forkDetach(use(Collections.remote(api).edit({})))
       yield* begun.await
       const closing = yield* Effect.forkDetach(Scope.close(servers, Exit.void))
       yield* until(pass(shutdownGraceMillis), () => closing.pollUnsafe() !== undefined)

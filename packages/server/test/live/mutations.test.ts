@@ -43,12 +43,12 @@ const functions = {
 }
 let runs = 0
 const countRun = Effect.sync(() => runs++)
-const record = {
+const api = {
   ...functions,
   texts,
   log: ServerQuery.make("log", { payload: {}, success: Schema.String, run: () => Effect.tap(stored, countRun) })
 }
-const remote = Collections.remote(record)
+const remote = Collections.remote(api)
 const log = remote.log.with({})
 const hour = 3_600_000
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
@@ -61,7 +61,7 @@ const start = Effect.fnUntraced(function* (servers: Parameters<typeof world>[1] 
       currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + skipped[side]
     })
   const { client, holdEnds, local } = yield* Effect.provideService(
-    withoutReports(world(record, servers)),
+    withoutReports(world(api, servers)),
     Clock.Clock,
     clockOf("servers")
   )
@@ -307,7 +307,7 @@ test("a slow query shows no result from before an edit that has ended", function
       mayEnd.await
     )
   const slow = ServerQuery.make("slow", { payload: {}, success: Schema.String, run: () => Effect.tap(stored, pause) })
-  const { client, holdEnds, local } = yield* world({ ...record, slow })
+  const { client, holdEnds, local } = yield* world({ ...api, slow })
   const { follow, live, use, valueOf } = yield* client()
   const query = Collections.remote({ slow }).slow.with({})
   yield* Effect.all([follow(query), mayEnd.close, holdEnds.open, local(append("z")), until(() => begun.includes("z"))])

@@ -67,9 +67,9 @@ it("calls and mutations that wait for a connection", () =>
 it("a stream that waits for a connection", () =>
   run(
     Effect.gen(function* () {
-      const record = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
-      const { disconnect, failOver, live, use } = yield* (yield* world(record)).client()
-      const { stock } = Collections.remote(record)
+      const shop = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
+      const { disconnect, failOver, live, use } = yield* (yield* world(shop)).client()
+      const { stock } = Collections.remote(shop)
       yield* use(Effect.andThen(stock.set("a", 1), stock.set("b", 2)))
       yield* disconnect
       yield* until(() => live.snapshot().connection !== "connected")

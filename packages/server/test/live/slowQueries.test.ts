@@ -31,7 +31,7 @@ const admitOnce = Effect.gen(function* () {
   return isNew
 })
 
-const record = {
+const api = {
   fast: ServerQuery.make("fast", { payload: {}, success: Schema.Int, run: () => edits.get }),
   report: ServerQuery.make("report", slowly),
   secret: ServerQuery.make("secret", {
@@ -49,7 +49,7 @@ const record = {
   })
 }
 
-const remote = Collections.remote(record)
+const remote = Collections.remote(api)
 
 const onOneServer = (test: Parameters<typeof onSite>[1]) =>
   onSite(
@@ -59,7 +59,7 @@ const onOneServer = (test: Parameters<typeof onSite>[1]) =>
       yield* site.locally(edit)
       yield* test(site)
     },
-    record
+    api
   )
 
 /** Subscribes. Returns the values that the page has shown so far, also those that were not current. */

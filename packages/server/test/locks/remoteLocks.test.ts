@@ -192,8 +192,8 @@ it("holders keep their locks and waiters their positions at another server", () 
 it("a tree may have a store and a Schema of its own, and only trees and tools of a store are members", () => {
   class Billing extends Store.named<Billing>()("billing") {}
   const bills = Lock.make("bills", { store: Billing, path: Schema.Tuple([Schema.String, Schema.BigInt]) })
-  const record = { bills, desk: locks.desk, writes: locks.writes }
-  const client = Collections.remote(record)
+  const api = { bills, desk: locks.desk, writes: locks.writes }
+  const client = Collections.remote(api)
   // @ts-expect-error Its tree is the member.
   expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("no collection")
   // @ts-expect-error It has no store.
@@ -201,9 +201,9 @@ it("a tree may have a store and a Schema of its own, and only trees and tools of
   return run(
     Effect.gen(function* () {
       const stores = yield* Layer.build(Layer.merge(Store.layerMemory, Billing.layerMemory))
-      const handlers = Layer.provide(Collections.layerHandlers(record), Layer.succeedContext(stores))
-      const port = yield* Effect.provideContext(serve(Collections.rpcs(record), handlers, "ndjson"), stores)
-      const as = yield* connect(Layer.provide(Collections.layerRemote(record), protocol(port, "ndjson")))
+      const handlers = Layer.provide(Collections.layerHandlers(api), Layer.succeedContext(stores))
+      const port = yield* Effect.provideContext(serve(Collections.rpcs(api), handlers, "ndjson"), stores)
+      const as = yield* connect(Layer.provide(Collections.layerRemote(api), protocol(port, "ndjson")))
       const inside = client.desk.write("/a").withLock(Effect.andThen(client.writes.add(1), client.bills.status))
       const status = yield* as(client.bills.write(["ada", 7n]).withLock(inside))
       expect(status.at(-1)).toMatchObject({ path: ["ada", 7n], mode: "X", state: "holds" })
@@ -419,9 +419,9 @@ describe("a user", () => {
       Effect.gen(function* () {
         const ada = yield* connect(clientOf([port], { token: users.ada }))
         const greedy = (name: string) => {
-          const record = { slots: Coordination.semaphore(name, { permits: 9 }) }
-          const taken = Collections.remote(record).slots.take().withLockIfFree(Effect.void)
-          return Effect.provide(taken, clientOf([port], { token: users.ada, record }))
+          const api = { slots: Coordination.semaphore(name, { permits: 9 }) }
+          const taken = Collections.remote(api).slots.take().withLockIfFree(Effect.void)
+          return Effect.provide(taken, clientOf([port], { token: users.ada, api }))
         }
         yield* ada(remote.slots.take(2).scoped)
         expect(yield* greedy("slots")).toEqual(Option.none())

@@ -174,9 +174,9 @@ export const world = Effect.fnUntraced(function* (
   const backends = yield* Effect.replicateEffect(open, count + 1)
   const own = isOwnStoreApart ? Store.layer(Layer.succeed(Backend, backends[count]!)) : Bank.at(0)
   const stores = Layer.provideMerge(own, Layer.provide(Bank.layer, Layer.succeed(Backends, backends)))
-  const servers = yield* Effect.forEach([bank, { ...bank, ...changedOnSecond } as typeof bank], (record) =>
+  const servers = yield* Effect.forEach([bank, { ...bank, ...changedOnSecond } as typeof bank], (api) =>
     Layer.build(
-      Layer.fresh(Layer.provideMerge(StoreServer.layerWith(record, { port: 0, ...patient, ...options }), stores))
+      Layer.fresh(Layer.provideMerge(StoreServer.layerWith(api, { port: 0, ...patient, ...options }), stores))
     )
   )
   const client = Effect.fnUntraced(function* (given: Client.Options = {}, protocol = "weft") {

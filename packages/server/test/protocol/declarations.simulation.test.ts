@@ -44,9 +44,9 @@ const releaseOf = (plan: Plan, part: Part, extra: string | undefined) => {
   }
   const fn = ServerFunction.make("fn", { ...options, run: (payload) => Effect.andThen(commits.add(1), body(payload)) })
   const query = ServerQuery.make("query", { ...options, run: (payload) => Effect.andThen(commits.get, body(payload)) })
-  const record: {} = { fn, query, ...(extra !== undefined && { [extra]: extra === "fn2" ? fn : query }) }
+  const api: {} = { fn, query, ...(extra !== undefined && { [extra]: extra === "fn2" ? fn : query }) }
   const payloadOf = (value: unknown) => (part !== "payload" ? {} : fields === undefined ? { value } : value)
-  return { box, drawValue, extra, json: JsonCodec.of(schema), payloadOf, plan, record }
+  return { box, drawValue, extra, json: JsonCodec.of(schema), payloadOf, plan, api }
 }
 
 type Release = ReturnType<typeof releaseOf>
@@ -93,8 +93,8 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
   const { isCompatible, isOnlyFields, newer, older, part } = drawPair(random)
   const { local, serve } = yield* oneStore()
   const ports = new Map([
-    [older, yield* serve(older.record)],
-    [newer, yield* serve(newer.record)]
+    [older, yield* serve(older.api)],
+    [newer, yield* serve(newer.api)]
   ])
 
   const checkCall = Effect.fnUntraced(function* (
@@ -114,7 +114,7 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
       : writer.drawValue(random)
     server.box.value = sent
     const before = yield* local(commits.addAndGet(1))
-    const call: Effect.Effect<unknown, unknown> = ways[way](Collections.remote(own.record), own.payloadOf(sent))
+    const call: Effect.Effect<unknown, unknown> = ways[way](Collections.remote(own.api), own.payloadOf(sent))
     const exit = yield* Effect.exit(page.on(call))
     const [outcome, effects] = [outcomeOf(exit), (yield* local(commits.get)) - before]
     const what = `WEFT_SEED=${number}, ${part} of a ${way}, from ${formatPlan(writer.plan)} to ${formatPlan(reader.plan)}: ${exit}`
@@ -137,7 +137,7 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
     [newer, older]
   ] as const) {
     const servers = random.shuffle([own, other])
-    const page = yield* openPage(own.record, ports.get(servers[0]!)!)
+    const page = yield* openPage(own.api, ports.get(servers[0]!)!)
     for (const server of servers) {
       if (server !== servers[0]) yield* page.moveTo(ports.get(server)!)
       // The first call leaves before the page has compared anything.
@@ -146,7 +146,7 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
         outcomes.push(yield* checkCall(page, own, server, way))
       if (own.extra !== undefined && own.extra !== server.extra) {
         yield* page.says("outdated")
-        const remote: Record<string, any> = Collections.remote(own.record)
+        const remote: Record<string, any> = Collections.remote(own.api)
         const call: Effect.Effect<unknown> = remote[own.extra](own.payloadOf(own.drawValue(random)))
         expect(outcomeOf(yield* Effect.exit(page.on(call)))).toBe("Outdated")
       } else if (

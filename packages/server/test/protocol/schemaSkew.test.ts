@@ -33,8 +33,8 @@ const cases: ReadonlyArray<Case> = [
 ]
 
 it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
-  const recordOf = (value: Schema.Codec<any>) => ({ notes: DMap.make("notes", { key: String, value }) })
-  const [theirs, ours] = [recordOf(ofServer), recordOf(ofClient)]
+  const apiOf = (value: Schema.Codec<any>) => ({ notes: DMap.make("notes", { key: String, value }) })
+  const [theirs, ours] = [apiOf(ofServer), apiOf(ofClient)]
   return run(
     Effect.gen(function* () {
       const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
@@ -49,7 +49,7 @@ it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
 })
 
 it("a client that lacks a field can't lose it by an update, and updates values without it", () => {
-  const recordOf = (address: Schema.Codec<any>) => {
+  const apiOf = (address: Schema.Codec<any>) => {
     const value = Struct({ homes: Schema.Record(String, address) })
     const initial = { homes: {} }
     return {
@@ -61,8 +61,8 @@ it("a client that lacks a field can't lose it by an update, and updates values w
     }
   }
   const [theirs, ours] = [
-    recordOf(Struct({ city: String, zip: optionalKey(String) })),
-    recordOf(Struct({ city: String }))
+    apiOf(Struct({ city: String, zip: optionalKey(String) })),
+    apiOf(Struct({ city: String }))
   ]
   const [newer, older] = [Collections.remote(theirs), Collections.remote(ours)]
   const [withZip, moved] = [{ homes: { main: { city: "Oslo", zip: "1" } } }, { homes: { main: { city: "Rome" } } }]
@@ -122,14 +122,14 @@ const nested = (part: Schema.Struct<any>) => {
 }
 
 it("a client that lacks a field can't lose it, wherever the field is", () => {
-  const recordOf = (part: Schema.Struct<any>) =>
+  const apiOf = (part: Schema.Struct<any>) =>
     Object.fromEntries(
       Object.entries(nested(part)).map(([name, [value]]) => [
         name,
         DMap.make(name, { key: String, value: value as Schema.Codec<any> })
       ])
     )
-  const [theirs, ours] = [recordOf(Struct({ value: Int, note: optionalKey(String) })), recordOf(Struct({ value: Int }))]
+  const [theirs, ours] = [apiOf(Struct({ value: Int, note: optionalKey(String) })), apiOf(Struct({ value: Int }))]
   return run(
     Effect.gen(function* () {
       const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
@@ -169,7 +169,7 @@ const withAddress = (address: Schema.Codec<any>) => {
 
 type Addresses = ReturnType<typeof withAddress>
 
-/** Serves a record, and returns a function that runs effects in a client with `ours`. */
+/** Serves an API, and returns a function that runs effects in a client with `ours`. */
 const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses) {
   const backend = Layer.succeed(Backend, MemoryBackend.make())
   const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(backend))
@@ -179,8 +179,8 @@ const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses)
   return { inClient: Effect.provideContext(client), inOther: Effect.provide(Layer.fresh(Store.layer(backend))) }
 })
 
-const writesOf = (record: Addresses, main: object) => {
-  const { doc, jobs, map, queue, struct, topic } = Collections.remote(record)
+const writesOf = (api: Addresses, main: object) => {
+  const { doc, jobs, map, queue, struct, topic } = Collections.remote(api)
   const value = { homes: { main } }
   const writes: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
     map.setMany([["k", value]]),
@@ -231,11 +231,11 @@ it("an item that a client takes and can't read goes back", () =>
 it("the clients of a server that drop has fenced off can't write", () =>
   run(
     Effect.gen(function* () {
-      const record = withAddress(City)
-      const { inClient, inOther } = yield* connect(record, record)
-      const writes = writesOf(record, { city: "Oslo" })
+      const api = withAddress(City)
+      const { inClient, inOther } = yield* connect(api, api)
+      const writes = writesOf(api, { city: "Oslo" })
       yield* inClient(Effect.all(writes))
-      yield* inOther(Effect.forEach(Object.keys(record), (name) => Migrations.drop(name)))
+      yield* inOther(Effect.forEach(Object.keys(api), (name) => Migrations.drop(name)))
       for (const write of writes) expect((yield* inClient(Effect.flip(write))).message).toMatch(/was dropped/)
     })
   ))

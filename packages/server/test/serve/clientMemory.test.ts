@@ -10,7 +10,7 @@ import { nobody } from "../../src/auth/needs.ts"
 import * as Login from "../../src/Login.ts"
 import { intakes } from "../../src/serve/limits/Intake.ts"
 import { Account, Memory } from "../../src/serve/limits/Memory.ts"
-import { ConnectionSlots } from "../../src/serve/net/ConnectionSlots.ts"
+import { ConnectionPermits } from "../../src/serve/net/ConnectionPermits.ts"
 import { visitorAddress } from "../../src/serve/net/visitorAddress.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { blog, fill, posts, remote, rights } from "../support/blog.ts"
@@ -124,16 +124,16 @@ it("a shared result counts once, the greediest user and address lose, and nothin
   all.push(open("greedy", "home", 81), open("ada", "office", 45), ...[9, 10, 9, 8].map((n) => open(nobody, "many", n)))
   expect([evicted, memory.total.bytes]).toEqual([["home 81", "many 10"], 91])
   for (const account of all) account.close()
-  expect([memory.total.bytes, memory.total.parts.size]).toEqual([0, 0])
+  expect([memory.total.bytes, memory.total.children.size]).toEqual([0, 0])
 })
 
 it("on a full server, the address with the most connections gives one up for a visitor or a user", () => {
-  const slots = new ConnectionSlots<string>(4)
-  for (const name of ["a1", "a2", "a3", "a4"]) slots.add(nobody, name, "a")
-  expect(slots.add(nobody, "a5", "a")).toBe("full")
-  expect(slots.add(nobody, "b1", "b")).toEqual({ user: nobody, connection: "a4" })
-  expect(slots.add("login:ada", "ada", "a")).toEqual({ user: nobody, connection: "a3" })
-  expect(slots.add(nobody, "b2", "b")).toBe("full")
+  const permits = new ConnectionPermits<string>(4)
+  for (const name of ["a1", "a2", "a3", "a4"]) permits.add(nobody, name, "a")
+  expect(permits.add(nobody, "a5", "a")).toBe("full")
+  expect(permits.add(nobody, "b1", "b")).toEqual({ user: nobody, connection: "a4" })
+  expect(permits.add("login:ada", "ada", "a")).toEqual({ user: nobody, connection: "a3" })
+  expect(permits.add(nobody, "b2", "b")).toBe("full")
 })
 
 it.for([

@@ -50,7 +50,7 @@ const routed = <E, R>(routes: Layer.Layer<never, E, R>, port = 0) =>
 
 const hello = HttpRouter.add("GET", "/hello", HttpServerResponse.text("hello"))
 
-/** Each starts a server with the route `/hello` and the record, and returns its port. */
+/** Each starts a server with the route `/hello` and the API, and returns its port. */
 const servers: Record<string, (port: number) => Effect.Effect<number, unknown, Scope.Scope | Store>> = {
   "Effect's router": (port) => routed(Layer.merge(hello, StoreServer.layerRoute(app, options)), port),
   Hono: (port) => {
@@ -80,7 +80,7 @@ const inStore = <A, E>(test: Effect.Effect<A, E, Scope.Scope | Store>) =>
   run(Effect.provide(Effect.scoped(test), Store.layerMemory))
 
 describe.for(Object.entries(servers))("in %s", ([, start]) => {
-  it("BrowserClient uses the record on the port and the Store of the application, also after a restart", () =>
+  it("BrowserClient uses the API on the port and the Store of the application, also after a restart", () =>
     inStore(
       Effect.gen(function* () {
         const first = yield* Scope.fork(yield* Effect.scope)

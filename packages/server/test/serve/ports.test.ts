@@ -10,7 +10,7 @@ import * as Collections from "../../src/Collections.ts"
 import * as Monitoring from "../../src/Monitoring.ts"
 import * as Page from "../../src/Page.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { ConnectionSlots } from "../../src/serve/net/ConnectionSlots.ts"
+import { ConnectionPermits } from "../../src/serve/net/ConnectionPermits.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { authority, server as certificate } from "../support/certificates.ts"
@@ -58,32 +58,32 @@ describe("connections", () => {
       })
     ))
 
-  it("slots end up in equal shares, and no user takes one from the administrator", () => {
-    const slots = new ConnectionSlots<string>(5)
-    for (const name of ["a1", "a2", "a3", "a4", "a5"]) expect(slots.add("a", name)).toBeUndefined()
-    expect(slots.add("a", "a6")).toBe("full")
-    expect(["b1", "b2", "b3"].map((name) => slots.add("b", name))).toEqual([
+  it("permits end up in equal shares, and no user takes one from the administrator", () => {
+    const permits = new ConnectionPermits<string>(5)
+    for (const name of ["a1", "a2", "a3", "a4", "a5"]) expect(permits.add("a", name)).toBeUndefined()
+    expect(permits.add("a", "a6")).toBe("full")
+    expect(["b1", "b2", "b3"].map((name) => permits.add("b", name))).toEqual([
       { user: "a", connection: "a5" },
       { user: "a", connection: "a4" },
       "full"
     ])
-    expect(slots.add("a", "a6")).toBe("full")
-    for (const name of ["1", "2", "3", "4", "5"]) expect(slots.add(undefined, name)).not.toBe("full")
-    expect([slots.add("a", "a6"), slots.add(undefined, "6"), slots.size]).toEqual(["full", "full", 5])
+    expect(permits.add("a", "a6")).toBe("full")
+    for (const name of ["1", "2", "3", "4", "5"]) expect(permits.add(undefined, name)).not.toBe("full")
+    expect([permits.add("a", "a6"), permits.add(undefined, "6"), permits.size]).toEqual(["full", "full", 5])
   })
 
-  it("slots stay in equal shares among 100,000 users", () => {
+  it("permits stay in equal shares among 100,000 users", () => {
     const users = 100_000
-    const slots = new ConnectionSlots<string>(users + 10)
-    for (let i = 0; i < 5000; i++) slots.add("greedy", `greedy ${i}`)
-    const losers = Array.from({ length: users + 9 }, (_, i) => slots.add(`user ${i}`, `user ${i}`))
+    const permits = new ConnectionPermits<string>(users + 10)
+    for (let i = 0; i < 5000; i++) permits.add("greedy", `greedy ${i}`)
+    const losers = Array.from({ length: users + 9 }, (_, i) => permits.add(`user ${i}`, `user ${i}`))
     expect(new Set(losers.map((each) => (typeof each === "object" ? each.user : each)))).toEqual(
       new Set([undefined, "greedy"])
     )
     // A look at all users for each of these would take minutes.
-    for (let i = 0; i < users; i++) if (slots.add(`late ${i}`, "") !== "full") expect.unreachable()
-    slots.remove("user 7", "user 7")
-    expect([slots.add("user 8", "second"), slots.add("late", "late")]).toEqual([
+    for (let i = 0; i < users; i++) if (permits.add(`late ${i}`, "") !== "full") expect.unreachable()
+    permits.remove("user 7", "user 7")
+    expect([permits.add("user 8", "second"), permits.add("late", "late")]).toEqual([
       undefined,
       { user: "user 8", connection: "second" }
     ])

@@ -7,7 +7,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import { assert, it } from "@effect/vitest"
-import { answerWhenRead, partsWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
+import { answerWhenRead, chunksWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
 
 it.effect.each([
   ["a read waits before it runs, and its result is not kept", true, [1, 3, 4]],
@@ -39,7 +39,7 @@ it.effect.each([
 
 it.effect.each([
   ["calls", (result: Effect.Effect<string>) => answerWhenRead(result, false)],
-  ["streams", (result: Effect.Effect<string>) => Stream.mkString(partsWhenRead(Stream.fromEffect(result)))]
+  ["streams", (result: Effect.Effect<string>) => Stream.mkString(chunksWhenRead(Stream.fromEffect(result)))]
 ] as const)("%s that wake together keep only 16 MiB of results back, and the others are interrupted", ([, serve]) =>
   Effect.gen(function* () {
     const mebibyte = "x".repeat(2 ** 20)

@@ -64,15 +64,15 @@ export const clients = [clientOf(false, "weft"), clientOf(true, "weft"), clientO
 
 /** Serves `desk` and the whole store until the scope ends. */
 export const serveDesk = (backend: Backend["Service"] | Layer.Layer<Backend> = MemoryBackend.layer(), options = {}) =>
-  serveRecord(desk, backend, options)
+  serveApi(desk, backend, options)
 
-export const serveRecord = (
-  record: object,
+export const serveApi = (
+  api: object,
   backend: Backend["Service"] | Layer.Layer<Backend>,
   options: StoreServer.OptionsWithCollections = {}
 ) => {
   const store = Layer.isLayer(backend) ? (backend as Layer.Layer<Backend>) : layerOf(backend as Backend["Service"])
-  const server = StoreServer.layerWith(record as {}, { port: 0, rawStore: true, ...patient, ...options })
+  const server = StoreServer.layerWith(api as {}, { port: 0, rawStore: true, ...patient, ...options })
   return Effect.map(Layer.build(Layer.provide(server, Store.layer(store))), (context) => ({
     port: (Context.get(context, SocketServer).address as { port: number }).port
   }))

@@ -60,13 +60,13 @@ export class Traffic {
 export const clientOf = (
   ports: ReadonlyArray<number>,
   {
-    record = locks,
+    api = locks,
     traffic = new Traffic(),
     ...options
   }: Pick<RemoteStore.Options, "token"> &
-    Collections.RemoteOptions & { readonly record?: {}; readonly traffic?: Traffic } = {}
+    Collections.RemoteOptions & { readonly api?: {}; readonly traffic?: Traffic } = {}
 ) =>
-  Collections.layerRemote(record, options).pipe(
+  Collections.layerRemote(api, options).pipe(
     Layer.provide(
       Layer.effect(
         RpcClient.Protocol,

@@ -16,18 +16,18 @@ import { patient } from "./patient.ts"
 /** `serve` returns the port of a new server. */
 export const oneStore = Effect.fnUntraced(function* (layer: Layer.Layer<Backend> = MemoryBackend.layer()) {
   const backend = Layer.succeedContext(yield* Layer.build(layer))
-  const serve = (record: {}, options: StoreServer.OptionsWithCollections = {}) => {
-    const server = StoreServer.layerWith(record, { port: 0, ...patient, ...options })
+  const serve = (api: {}, options: StoreServer.OptionsWithCollections = {}) => {
+    const server = StoreServer.layerWith(api, { port: 0, ...patient, ...options })
     return Effect.map(Layer.build(Layer.fresh(Layer.provide(server, Store.layer(backend)))), portOf)
   }
   return { serve, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })
 
-/** Opens a page of the release that has `record`. */
-export const openPage = Effect.fnUntraced(function* (record: {}, port: number, options?: BrowserClient.Options) {
+/** Opens a page of the release that has `api`. */
+export const openPage = Effect.fnUntraced(function* (api: {}, port: number, options?: BrowserClient.Options) {
   let target = port
   const link = yield* proxy(() => target)
-  const layer = BrowserClient.layer(Api.of(record), `ws://127.0.0.1:${link.port}`, options)
+  const layer = BrowserClient.layer(Api.of(api), `ws://127.0.0.1:${link.port}`, options)
   const on = Effect.provideContext(yield* Layer.build(layer))
   const live = yield* on(Live.client)
   const says = (state: Live.Snapshot["connection"]) => until(() => live.snapshot().connection === state)

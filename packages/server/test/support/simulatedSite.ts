@@ -27,7 +27,7 @@ interface PageOptions {
 const openPage = Effect.fnUntraced(function* (
   world: World,
   network: Network,
-  record: {},
+  api: {},
   user: string,
   options: PageOptions
 ) {
@@ -58,7 +58,7 @@ const openPage = Effect.fnUntraced(function* (
   const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
   const live = yield* Effect.provide(
     Live.client,
-    yield* Layer.build(Layer.provide(Collections.layerRemote(record), protocol))
+    yield* Layer.build(Layer.provide(Collections.layerRemote(api), protocol))
   )
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
     const exit = live.snapshot().get(query)
@@ -69,14 +69,14 @@ const openPage = Effect.fnUntraced(function* (
 
 type Authenticate = (user: string) => Effect.Effect<Login.Identity | undefined, unknown>
 
-const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate, record: {}) {
+const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate, api: {}) {
   const world = new World(sim, new Prng(1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
   const backend = Layer.succeed(Backend, MemoryBackend.make())
   const login = Login.make({ authenticate: ({ token }) => authenticate(token!), rights })
   const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
     const host = world.addHost(name)
-    const server = Layer.provide(StoreServer.layerWith(record, { login, ...options }), Store.layer(backend))
+    const server = Layer.provide(StoreServer.layerWith(api, { login, ...options }), Store.layer(backend))
     yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
     return { kill: () => network.kill(host) }
@@ -85,19 +85,19 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
     login,
     serve,
     locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))),
-    page: (user: string, options: PageOptions = {}) => openPage(world, network, record, user, options)
+    page: (user: string, options: PageOptions = {}) => openPage(world, network, api, user, options)
   }
 })
 
 export const forEver = (user: string): Login.Identity => ({ user, expiresAtMillis: Number.POSITIVE_INFINITY })
 
-/** Runs a test in simulated time. The servers have `record`. */
+/** Runs a test in simulated time. The servers have `api`. */
 export const onSite = (
   authenticate: Authenticate,
   test: (site: Effect.Success<ReturnType<typeof siteOf>>) => Effect.fn.Return<void, unknown, Scope.Scope>,
-  record: object = blog
+  api: object = blog
 ): Promise<void> => {
   const sim = new Sim()
-  const tested = Effect.flatMap(siteOf(sim, authenticate, record), (site) => Effect.gen(() => test(site)))
+  const tested = Effect.flatMap(siteOf(sim, authenticate, api), (site) => Effect.gen(() => test(site)))
   return sim.run(Effect.provideService(Effect.scoped(tested), References.MinimumLogLevel, "None"))
 }

@@ -1,7 +1,7 @@
 /**
  * Removes the expired tuples of a space. They have no index by time, so this searches the space page by page.
  *
- * `StoreTupleSpace.ts` runs `step` as the chore of the space. A *round* is one search from the first tuple to the last.
+ * `StoreTupleSpace.ts` runs `step` as the chore of the space.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -21,10 +21,10 @@ const intervalMillis = 1000
 /** How far the search has come in one store. */
 interface Progress {
   from: Key
-  /** The first expiry time of the tuples that this round has passed. */
+  /** The first expiry time of the tuples that this pass has seen. */
   nextMillis: number
-  /** Rounds to do without a pause, because the space is full. */
-  urgentRounds: number
+  /** Passes to do without a pause, because the space is full. */
+  urgentPasses: number
 }
 
 export class ExpirySearch<T extends ReadonlyArray<unknown>> {
@@ -36,7 +36,7 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
   }
 
   private progressIn(engine: object): Progress {
-    const known = this.byEngine.get(engine) ?? { from: this.cells.keys.tuples, nextMillis: Infinity, urgentRounds: 0 }
+    const known = this.byEngine.get(engine) ?? { from: this.cells.keys.tuples, nextMillis: Infinity, urgentPasses: 0 }
     this.byEngine.set(engine, known)
     return known
   }
@@ -45,8 +45,8 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
   readonly hurry: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
     const { base } = this.cells
     const { engine } = yield* base.store
-    // The rest of the current round, and a full one.
-    this.progressIn(engine).urgentRounds = 2
+    // The rest of the current pass, and a full one.
+    this.progressIn(engine).urgentPasses = 2
     engine.dueWork.schedule(base.expiring!, yield* base.now, yield* Clock.Clock, "foreignWrite")
   })
 
@@ -67,11 +67,11 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
       if (stamps.length > 0) yield* base.operation("reap", (tx) => this.cells.removeExpired(tx, stamps))
       if (page.length === limit) {
         progress.from = successor(page.at(-1)!.key)
-        return now + (progress.urgentRounds > 0 || stamps.length === limit ? 1 : intervalMillis)
+        return now + (progress.urgentPasses > 0 || stamps.length === limit ? 1 : intervalMillis)
       }
-      const { nextMillis, urgentRounds } = progress
-      Object.assign(progress, { from: keys.tuples, nextMillis: Infinity, urgentRounds: Math.max(0, urgentRounds - 1) })
-      return urgentRounds > 1 ? now + 1 : Math.max(nextMillis, now + intervalMillis)
+      const { nextMillis, urgentPasses } = progress
+      Object.assign(progress, { from: keys.tuples, nextMillis: Infinity, urgentPasses: Math.max(0, urgentPasses - 1) })
+      return urgentPasses > 1 ? now + 1 : Math.max(nextMillis, now + intervalMillis)
     })
   )
 }

@@ -71,10 +71,10 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
 
   /** Call this in the order of the stamps. Idempotent. */
   addTicket(key: Key, cell: Cell): void {
-    const record = fromValue(cell.value)
-    const template = this.templates.templateOf(record)
+    const content = fromValue(cell.value)
+    const template = this.templates.templateOf(content)
     if (template === undefined) return void this.privateTickets.set(key, cell)
-    const ticket = { key, cell, record, template, stamp: stampOf(key) }
+    const ticket = { key, cell, content, template, stamp: stampOf(key) }
     const classes = orAdd(this.lines, template.mask, () => new Map<Key, Map<string, Line>>())
     const lines = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, Line>())
     orAdd(lines, lineNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
@@ -163,14 +163,14 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
         if (cursor.next !== undefined && (first === undefined || cursor.next.stamp < first.next!.stamp)) first = cursor
       }
     }
-    for (const [{ record, stamp }, error] of failing)
-      if (first === undefined || stamp < first.next!.stamp) this.templates.recordFailure(record.nonce, error)
+    for (const [{ content, stamp }, error] of failing)
+      if (first === undefined || stamp < first.next!.stamp) this.templates.recordFailure(content.nonce, error)
     return { first, matching }
   }
 
   private hasOwnTicket(cursor: Cursor): boolean {
-    return (cursor.hasOwnTicket ??= [...cursor.line.tickets.values()].some(({ record }) =>
-      this.templates.isOwn(record.nonce)
+    return (cursor.hasOwnTicket ??= [...cursor.line.tickets.values()].some(({ content }) =>
+      this.templates.isOwn(content.nonce)
     ))
   }
 }
@@ -181,8 +181,8 @@ const cursorIn = (line: Line): Cursor => {
 }
 
 /** Each private template has a line of its own. */
-const lineNameOf = ({ key, record }: FoundTicket): string =>
-  record.template === undefined ? key : JSON.stringify(record.template)
+const lineNameOf = ({ key, content }: FoundTicket): string =>
+  content.template === undefined ? key : JSON.stringify(content.template)
 
 const matchOrFailure = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean | PredicateFailed => {
   try {

@@ -43,7 +43,7 @@ import {
   type StampedTicket,
   takeCleanupOf,
   type Templates,
-  type TicketRecord,
+  type TicketContent,
   ticketsBelow,
   toValue
 } from "./TakerTickets.ts"
@@ -175,7 +175,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       if (this.capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.capacity.max)
       const { masks } = isAlone ? this.registry.guess(tx, tuple.length) : this.registry.read(tx, tuple.length)
       const classes = classesOf(tuple, masks)
-      reporterOf(tx)?.part("offer", this.base.name, tupleName(tuple)).call()
+      reporterOf(tx)?.breakdown("offer", this.base.name, tupleName(tuple)).call()
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
       for (const each of classes) tx.append(this.keys.entries + each, index, "", entryValue)
@@ -294,7 +294,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
    */
   private takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
     const { index, masks } = this.remove(tx, found, indexed, by)
-    reporterOf(tx)?.part("take", this.base.name, tupleName(found.tuple)).call()
+    reporterOf(tx)?.breakdown("take", this.base.name, tupleName(found.tuple)).call()
     const restore: SessionCells.RequeueTuple = {
       kind: "restore",
       nonce,
@@ -384,20 +384,20 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     tx: TxView,
     session: SessionCells.SessionRef,
     template: Compiled,
-    record: TicketRecord
+    content: TicketContent
   ): { readonly prefix: Key; readonly index: number } | undefined {
     if (!SessionCells.isOpen(tx, session)) return undefined
     const isIndexed = this.masks(tx, template.arity).includes(template.mask)
     const prefix = this.keys.tickets + templateClass(template, isIndexed)
-    return { prefix, index: this.appendTicket(tx, prefix, record) }
+    return { prefix, index: this.appendTicket(tx, prefix, content) }
   }
 
   /** Appends a ticket and its cleanup action without a read. Returns the index of their stamp. */
-  appendTicket(tx: TxView, prefix: Key, record: TicketRecord): number {
+  appendTicket(tx: TxView, prefix: Key, content: TicketContent): number {
     const index = tx.nextIndex()
-    const cleanup: SessionCells.Ticket = { kind: "ticket", prefix, nonce: record.nonce }
-    tx.append(prefix, index, "", toValue(record))
-    tx.append(takesPrefix(record.sid), index, "", SessionCells.cleanupValue(cleanup))
+    const cleanup: SessionCells.Ticket = { kind: "ticket", prefix, nonce: content.nonce }
+    tx.append(prefix, index, "", toValue(content))
+    tx.append(takesPrefix(content.sid), index, "", SessionCells.cleanupValue(cleanup))
     return index
   }
 

@@ -395,14 +395,14 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
         }
       )
     }
-    const round = Effect.gen({ self: this }, function* () {
+    const iteration = Effect.gen({ self: this }, function* () {
       yield* Queue.take(this.wakeUps.orphans)
       const unchecked = [...holders.values()].filter((ticket) => !checked.has(ticket))
       yield* Effect.sleep(orphanMillis)
       const late = unchecked.filter(({ key }) => holders.has(key))
       yield* Effect.forEach(chunksOf(late, maxTicketsPerLook), check, { discard: true })
     })
-    return Effect.forever(round)
+    return Effect.forever(iteration)
   }
 }
 

@@ -7,13 +7,13 @@ import { type Key, successor } from "@weft/domain/core/keys/Key"
 import type { TxView } from "@weft/domain/extension"
 import { type Compiled, doesMatch, PredicateFailed } from "../core/Template.ts"
 import { stampOf } from "./SpaceKeys.ts"
-import { fromValue, type Templates, type TicketRecord } from "./TakerTickets.ts"
+import { fromValue, type Templates, type TicketContent } from "./TakerTickets.ts"
 
 /** A ticket as found in the store. */
 export interface FoundTicket {
   readonly stamp: Key
   readonly key: Key
-  readonly record: TicketRecord
+  readonly content: TicketContent
   readonly template: Compiled
 }
 
@@ -40,10 +40,10 @@ export const firstTicketIn = (
       const found = items.find(({ key, value }) => {
         const stamp = stampOf(key)
         if (except.has(stamp)) return false
-        const record = fromValue(value)
-        const template = templates.templateOf(record)
-        if (template === undefined || !matchesTicket(templates, record.nonce, template, tuple)) return false
-        if (first === undefined || stamp < first.stamp) first = { stamp, key, record, template }
+        const content = fromValue(value)
+        const template = templates.templateOf(content)
+        if (template === undefined || !matchesTicket(templates, content.nonce, template, tuple)) return false
+        if (first === undefined || stamp < first.stamp) first = { stamp, key, content, template }
         return true
       })
       if (found !== undefined || items.length < limit) break

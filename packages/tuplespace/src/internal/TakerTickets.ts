@@ -14,8 +14,7 @@ import * as Template from "../core/Template.ts"
 import { fromData, type TemplateData, toData } from "../core/TemplateData.ts"
 import { stampOf } from "./SpaceKeys.ts"
 
-/** Content of a ticket. */
-export interface TicketRecord {
+export interface TicketContent {
   /** Session of the taker. */
   readonly sid: string
   /** Identifies the take within its process. */
@@ -27,7 +26,7 @@ export interface TicketRecord {
 }
 
 /** Returns the content of a new ticket. */
-export const makeRecord = (sid: string, nonce: string, template: ReadonlyArray<unknown>): TicketRecord => ({
+export const ticketContent = (sid: string, nonce: string, template: ReadonlyArray<unknown>): TicketContent => ({
   sid,
   nonce,
   template: toData(template),
@@ -37,38 +36,38 @@ export const makeRecord = (sid: string, nonce: string, template: ReadonlyArray<u
   })
 })
 
-export const toValue = (record: TicketRecord): Value =>
-  new Value(Bytes.encodeString(JSON.stringify(record, withoutBigInt), 0, Bytes.codecBytes.json))
+export const toValue = (content: TicketContent): Value =>
+  new Value(Bytes.encodeString(JSON.stringify(content, withoutBigInt), 0, Bytes.codecBytes.json))
 
 /** JSON has no bigints. Only the text of a template can contain some. */
 const withoutBigInt = (_: string, value: unknown): unknown => (typeof value === "bigint" ? String(value) : value)
 
-const recordsByValue = new WeakMap<Value, TicketRecord>()
+const contentsByValue = new WeakMap<Value, TicketContent>()
 
-/** Returns the record of a ticket. Decodes each value once. */
-export const fromValue = (value: Value): TicketRecord => {
-  const decoded = recordsByValue.get(value)
+/** Returns the content of a ticket. Decodes each value once. */
+export const fromValue = (value: Value): TicketContent => {
+  const decoded = contentsByValue.get(value)
   if (decoded !== undefined) return decoded
-  const record = JSON.parse(Bytes.decodeString(value.bytes, Bytes.codecBytes.json)) as TicketRecord
-  recordsByValue.set(value, record)
-  return record
+  const content = JSON.parse(Bytes.decodeString(value.bytes, Bytes.codecBytes.json)) as TicketContent
+  contentsByValue.set(value, content)
+  return content
 }
 
 /** A waiting take and its position in the queue. Smaller is earlier. */
 export interface StampedTicket {
   readonly stamp: number
-  readonly record: TicketRecord
+  readonly content: TicketContent
 }
 
 /** Returns the tickets below a key, in the order of their arrival. */
 export const ticketsBelow = (tx: TxView, tickets: Key): ReadonlyArray<StampedTicket> =>
   tx
     .range({ start: tickets, end: prefixEnd(tickets) })
-    .map(({ key, value }) => ({ key: stampOf(key), record: fromValue(value) }))
+    .map(({ key, value }) => ({ key: stampOf(key), content: fromValue(value) }))
     .toSorted((a, b) => (a.key < b.key ? -1 : 1))
-    .map(({ key, record }) => {
+    .map(({ key, content }) => {
       const { version } = KeyDecode.decodePart(key, 0).part as { readonly version: number }
-      return { stamp: version, record }
+      return { stamp: version, content }
     })
 
 /** Returns the state of a take from its cleanup action. */
@@ -85,7 +84,7 @@ export type TakeFailure = Template.PredicateFailed | StoreError
 export class Templates {
   private readonly ownTemplates = new Map<string, Template.Compiled>()
   private readonly failures = new Map<string, TakeFailure>()
-  private readonly foreignTemplates = new WeakMap<TicketRecord, Template.Compiled>()
+  private readonly foreignTemplates = new WeakMap<TicketContent, Template.Compiled>()
   private readonly predicates: Template.Predicates
   /** The prefix of the session ids whose tickets this process takes into account. */
   private readonly sessionPrefix: string
@@ -134,13 +133,13 @@ export class Templates {
    * Returns the template of a ticket. Returns `undefined` if this process must ignore the ticket, because it can't
    * match the template, or because the ticket is another user's.
    */
-  templateOf(record: TicketRecord): Template.Compiled | undefined {
-    if (!record.sid.startsWith(this.sessionPrefix)) return undefined
-    const decoded = this.ownTemplates.get(record.nonce) ?? this.foreignTemplates.get(record)
-    if (decoded !== undefined || record.template === undefined) return decoded
+  templateOf(content: TicketContent): Template.Compiled | undefined {
+    if (!content.sid.startsWith(this.sessionPrefix)) return undefined
+    const decoded = this.ownTemplates.get(content.nonce) ?? this.foreignTemplates.get(content)
+    if (decoded !== undefined || content.template === undefined) return decoded
     try {
-      const compiled = Template.compile(fromData(record.template), this.predicates)
-      this.foreignTemplates.set(record, compiled)
+      const compiled = Template.compile(fromData(content.template), this.predicates)
+      this.foreignTemplates.set(content, compiled)
       return compiled
     } catch (error) {
       // The template is from another version of Weft, or names a predicate that only another version of the application has.

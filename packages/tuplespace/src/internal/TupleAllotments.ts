@@ -18,12 +18,12 @@ import { type Takers, isBusy, readQueue, ticketsOf, tuplesFor } from "./allotmen
 import type { SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
-import { makeRecord, type Templates } from "./TakerTickets.ts"
+import { ticketContent, type Templates } from "./TakerTickets.ts"
 
 /** After so many allotments in a row without another taker ahead, takes go back to the normal way, which is cheaper. */
 const maxLonelyAllotments = 16
 /** How often an allotment reads its position before it gives up. */
-const maxRounds = 8
+const maxReads = 8
 /** Least number of index entries that an allotment reads. */
 const minEntries = 32
 /** Most templates to remember as contended. */
@@ -128,16 +128,16 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
     const cells = this.cells
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
-      const nonce = `${session.id}:${session.nextSlot()}`
-      const record = makeRecord(session.id, nonce, request.compiled.fields)
+      const nonce = `${session.id}:${session.uniqueName()}`
+      const content = ticketContent(session.id, nonce, request.compiled.fields)
       // This need not check that the session is open. If it has ended, other processes find the new cleanup actions
       // without a session, and run them.
       const append = base.operation("allot", (tx) =>
-        Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(takers), record))
+        Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(takers), content))
       )
       const allotment = Effect.flatMap(versionedOf(base.store, `${base.name}.allot`, append), ({ value, version }) => {
         const stamps = value.map((index) => stampBytes(version, index))
-        return this.collect({ request, takers, contention, session, nonce, stamps }, maxRounds)
+        return this.collect({ request, takers, contention, session, nonce, stamps }, maxReads)
       })
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
       return allotment.pipe(
@@ -153,7 +153,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes the tuples at the positions of the tickets, and removes all tickets. */
-  private collect<A>(allotment: Allotment<T, A>, roundsLeft: number): Taking<A> {
+  private collect<A>(allotment: Allotment<T, A>, readsLeft: number): Taking<A> {
     const { base } = this.cells
     const { takers, contention, request, session, stamps } = allotment
     const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
@@ -164,11 +164,11 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
       const take = this.taking(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
-        if (tuples === "outdated" && roundsLeft > 1) return undefined
+        if (tuples === "outdated" && readsLeft > 1) return undefined
         return this.settle(tx, allotment, typeof tuples === "string" ? new Map() : tuples)
       })
       return Effect.flatMap(take, (taken) =>
-        taken === undefined ? this.collect(allotment, roundsLeft - 1) : Effect.succeed(taken)
+        taken === undefined ? this.collect(allotment, readsLeft - 1) : Effect.succeed(taken)
       )
     })
   }

@@ -176,7 +176,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
    * Returns the take of a ticket that is due a tuple. If this process has no such take, adds the ticket to `holders`.
    */
   private takeOf(ticket: FoundTicket): Take | undefined {
-    const take = this.takes.get(ticket.record.nonce)
+    const take = this.takes.get(ticket.content.nonce)
     if (take?.key === ticket.key) return take
     if (!this.holders.has(ticket.key)) this.holders.set(ticket.key, ticket)
     return undefined

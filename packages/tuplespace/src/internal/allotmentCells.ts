@@ -86,11 +86,11 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
   const rivals: Array<FoundTicket> = []
   for (const { key, value } of pages.flat()) {
     const stamp = stampOf(key)
-    const record = fromValue(value)
-    const template = templates.templateOf(record)
+    const content = fromValue(value)
+    const template = templates.templateOf(content)
     if (template === undefined || stamp > last) continue
     if (key.startsWith(own) && keyOfPlainTemplate(template) === name) tickets.push(stamp)
-    else rivals.push({ key, stamp, record, template })
+    else rivals.push({ key, stamp, content, template })
   }
   const first = tx.range(rangeOf(entries, Math.max(expected, tickets.length)))
   return { tickets, rivals, tuples: first.slice(0, tickets.length).map(({ key }) => stampOf(key)) }
@@ -132,7 +132,7 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
       return "outdated"
     }
     const tuple = read.success
-    if (rivals.some(({ record, template }) => matchesTicket(templates, record.nonce, template, tuple)))
+    if (rivals.some(({ content, template }) => matchesTicket(templates, content.nonce, template, tuple)))
       return "irregular"
     if (isOwn) found.set(tickets[i]!, { stamp, key, value, tuple })
   }

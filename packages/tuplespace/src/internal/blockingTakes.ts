@@ -43,7 +43,7 @@ import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import type { Found, Taken, TicketKeys } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
-import { makeRecord } from "./TakerTickets.ts"
+import { ticketContent } from "./TakerTickets.ts"
 import type { TakingOperation } from "./TupleAllotments.ts"
 import type { Offer } from "./WaitingTakes.ts"
 
@@ -224,11 +224,11 @@ const waitInQueue = <T extends ReadonlyArray<unknown>, A>(
     const addTicket = Effect.gen(function* () {
       yield* watcher.waitUntilFollowing
       const currentSession = (session = yield* Sessions.current(base.store))
-      const record = makeRecord(currentSession.id, nonce, compiled.fields)
+      const content = ticketContent(currentSession.id, nonce, compiled.fields)
       const { value, version } = yield* versionedOf(
         base.store,
         `${base.name}.wait`,
-        base.operation("wait", (tx) => cells.addTicket(tx, currentSession, compiled, record))
+        base.operation("wait", (tx) => cells.addTicket(tx, currentSession, compiled, content))
       )
       if (value === undefined) return yield* Effect.asVoid(Sessions.renew(base.store, currentSession))
       const stamp = stampBytes(version, value.index)
@@ -284,14 +284,14 @@ export const takeWhenDue = <T extends ReadonlyArray<unknown>, A>(
       const due = cells.redeem(tx, ticket, compiled, tupleKey)
       return due === undefined ? [] : [accept(tx, due, ticket)]
     })
-  const round: StoreEffect<A | undefined> = Effect.flatMap(
+  const loop: StoreEffect<A | undefined> = Effect.flatMap(
     restore(Effect.raceFirst(untilOffered, untilGone)),
     (offer) =>
       offer === undefined
         ? Effect.undefined
-        : Effect.flatMap(takeOffered(offer), ([taken]) => (taken === undefined ? round : Effect.succeed(taken)))
+        : Effect.flatMap(takeOffered(offer), ([taken]) => (taken === undefined ? loop : Effect.succeed(taken)))
   )
-  return round
+  return loop
 }
 
 // Leases ---------------------------------------------------------------------------------------------------------------
@@ -356,7 +356,7 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
   Effect.gen(function* () {
     const { name, cells, compiled, watcher } = context
     const session = yield* restore(Sessions.current(cells.base.store))
-    const cleanupKey = takesPrefix(session.id) + encodePart(session.nextSlot())
+    const cleanupKey = takesPrefix(session.id) + encodePart(session.uniqueName())
     let isOpen = true
     const first = watcher.allotments.take<Key>({
       label: "takeLeased",

@@ -24,7 +24,7 @@ import { catchPredicateErrors, takeWhenDue, tooManyWaiters, type TakeContext } f
 import type { SpaceCells } from "./SpaceCells.ts"
 import { stampOf, takesPrefix } from "./SpaceKeys.ts"
 import type { Taken } from "./SpaceTypes.ts"
-import { makeRecord } from "./TakerTickets.ts"
+import { ticketContent } from "./TakerTickets.ts"
 
 type Tuple = ReadonlyArray<unknown>
 type RequestId = ClientRequests.RequestId
@@ -141,7 +141,7 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
     const take = find(tx, cells, session, id)
     if (take !== "new") return take
     // `addTicket` returns `undefined` only if the session has ended, and `find` has just seen that it is open.
-    const ticket = cells.addTicket(tx, session, compiled, makeRecord(session.id, nonce, compiled.fields))!
+    const ticket = cells.addTicket(tx, session, compiled, ticketContent(session.id, nonce, compiled.fields))!
     ClientRequests.record(tx, session, id, ticket.index)
     return ticket
   })

@@ -48,9 +48,9 @@ function* ticketsAt(tx: TxView, templates: Templates, keys: ReadonlyArray<Key>):
   for (const key of keys) {
     const value = tx.get(key)
     if (value === undefined) continue
-    const record = fromValue(value)
-    const template = templates.templateOf(record)
-    if (template !== undefined) yield { key, stamp: stampOf(key), record, template }
+    const content = fromValue(value)
+    const template = templates.templateOf(content)
+    if (template !== undefined) yield { key, stamp: stampOf(key), content, template }
   }
 }
 
@@ -62,14 +62,14 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,
   cells: SpaceCells<T>,
   templates: Templates,
-  { record, template }: FoundTicket
+  { content, template }: FoundTicket
 ): Generator<Found<T>> {
   try {
     yield* cells.matches(tx, template)
   } catch (error) {
     const isUnreadable = StoreError.is(error) && error.reason._tag === "Undecodable"
     if (!isUnreadable && !PredicateFailed.is(error)) throw error
-    templates.recordFailure(record.nonce, error)
+    templates.recordFailure(content.nonce, error)
   }
 }
 
@@ -79,7 +79,7 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
  * because a writer of the space has made it up. Returns the keys that are gone.
  */
 export const removeOrphans = (tx: TxView, tickets: ReadonlyArray<FoundTicket>): ReadonlyArray<Key> => {
-  const cleanupKeyOf = ({ record, stamp }: FoundTicket) => takesPrefix(record.sid) + stamp
+  const cleanupKeyOf = ({ content, stamp }: FoundTicket) => takesPrefix(content.sid) + stamp
   tx.prefetch([...tickets.map(({ key }) => key), ...tickets.map(cleanupKeyOf)], [])
   const gone = tickets.filter((ticket) => {
     const stored = tx.get(cleanupKeyOf(ticket))

@@ -125,7 +125,8 @@ export class Footprint {
     if (this.coversAll) return writes.length > 0
     return writes.some((write) => {
       if ("key" in write) return this.has(write.key)
-      // An append makes a new key. So it changes no single key that was read, such as the record of another lock.
+      // An append makes a new key. So it changes no single key that was read, such as the cleanup action of another
+      // lock.
       if (write._tag === "Append") return this.overlapsRanges(write.prefix, prefixEnd(write.prefix))
       return rangesOf(write).some(({ end, start }) => this.overlaps(start, end))
     })

@@ -13,7 +13,7 @@
  * | its cleanup | `(null, "session", null, sid, "barrier", stamp)` | deletes the arrival |
  * | release of a party | `(null, "barrier", name, 1, stamp)` | generation and index, until the party has read them |
  * | generation | `(null, "barrier", name, 2)` | the number of releases, and the time of the last |
- * | term of an election | `(null, "election", name)` | number, leader, token, the record of the leader's lock |
+ * | term of an election | `(null, "election", name)` | number, leader, token, the action key of the leader's lock |
  */
 import type { Key } from "../keys/Key.ts"
 import { checkLength, encodePart } from "../keys/KeyCodec.ts"
@@ -37,7 +37,7 @@ export const modesRoot: Key = SystemKeys.shared.modeLocks
 /** Key of a request for a lock with modes, without its stamp. */
 export const modesPrefix = (kind: string, name: string): Key =>
   checkLength(modesRoot + encodePart(kind) + encodePart(name))
-export const modesRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("modes")
+export const modesActionPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("modes")
 
 export interface StoredModeRequest {
   readonly sid: string
@@ -67,7 +67,7 @@ export const barrierPrefix = (name: string): Key => checkLength(SystemKeys.share
 export const arrivalPrefix = (barrier: Key): Key => barrier + encodePart(0)
 export const releasePrefix = (barrier: Key): Key => barrier + encodePart(1)
 export const generationKey = (barrier: Key): Key => barrier + encodePart(2)
-export const barrierRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("barrier")
+export const barrierActionPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("barrier")
 
 export interface ArrivalValue {
   readonly sid: string
@@ -102,8 +102,8 @@ export interface TermValue {
    * store has lost no term, so the next term can take the next number.
    */
   readonly firstToken: number
-  /** The key of the record of the leader's lock. If that cell is gone, the term has ended. */
-  readonly record: Key
+  /** The key of the cleanup action of the leader's lock. If that cell is gone, the term has ended. */
+  readonly actionKey: Key
   /** When the term began. */
   readonly atMillis: number
 }

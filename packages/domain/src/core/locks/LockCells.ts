@@ -5,11 +5,11 @@
  * | cell | key | value |
  * |---|---|---|
  * | ticket | `(null, "lock", tree, node, mode, stamp)` | the session |
- * | record | `(null, "session", null, sid, "lock", stamp)` | tree, nodes with modes, and what the caller holds |
+ * | cleanup action | `(null, "session", null, sid, "lock", stamp)` | tree, nodes with modes, and what the caller holds |
  *
- * A request is one commit. It writes the record and one ticket per node with the same stamp, the version of the commit.
- * Every transaction under the lock reads the record, so it can't commit once the lock is gone.
- * The record is also a cleanup action (`SessionCells.ts`): the lock is released when its session ends.
+ * A request is one commit. It writes the cleanup action and one ticket per node with the same stamp, the version of the
+ * commit. Every transaction under the lock reads the action, so it can't commit once the lock is gone. The action
+ * releases the lock when its session ends (`SessionCells.ts`).
  */
 import type { Range } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
@@ -88,14 +88,14 @@ export const ticketOf = (key: Key, tree: Key): { readonly node: Key; readonly mo
 
 let lastSession: { readonly sid: string; readonly prefix: Key } | undefined
 
-/** Key of a record without its stamp. The last result is cached, because a process mostly asks for its own session. */
-export const recordPrefix = (sid: string): Key => {
+/** Key of a cleanup action without its stamp. Caches the last result: a process mostly asks for its own session. */
+export const actionPrefix = (sid: string): Key => {
   if (lastSession?.sid !== sid) lastSession = { sid, prefix: cleanupPrefix(sid) + encodePart("lock") }
   return lastSession.prefix
 }
 
-/** Returns the stamp of a request from the key of its record. */
-export const stampOf = (recordKey: Key): Key => recordKey.slice(-stampLength)
+/** Returns the stamp of a request from the key of its cleanup action. */
+export const stampOf = (actionKey: Key): Key => actionKey.slice(-stampLength)
 
 /** Returns the version of the commit that has made a request. */
 export const versionOf = (stamp: Key): Version => (decodePart(stamp, 0).part as { readonly version: Version }).version

@@ -92,7 +92,7 @@ export const countGrantable = (
  * caller will release some day. Then it grants what it can, and repeats until nothing changes (Holt 1972, "Some
  * deadlock properties of computer systems"). A compatibility function that throws counts as false.
  *
- * Takes O(requests x rounds), and only for nested requests that wait.
+ * Takes O(requests x passes), and only for nested requests that wait.
  */
 export const reasonNeverGranted = <Id>(
   queue: ReadonlyArray<QueuedRequest<Id>>,

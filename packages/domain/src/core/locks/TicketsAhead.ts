@@ -121,8 +121,8 @@ export class TicketsAhead {
 
   /**
    * Removes the tickets that one commit has deleted. `keys` are the keys that the commit has changed among those that
-   * the waiter watches: the tickets ahead, and its own record. Any key that is no known ticket gives `unknown`. The
-   * caller must pass each such commit, in order.
+   * the waiter watches: the tickets ahead, and its own cleanup action. Any key that is no known ticket gives `unknown`.
+   * The caller must pass each such commit, in order.
    */
   strikeOff(keys: ReadonlyArray<Key>): Standing {
     for (const key of keys) {

@@ -36,10 +36,10 @@ export const queuePrefix = (queue: Key, sid: string): Key => root + encodePart(o
 export const quotaKey = (queue: Key, sid: string): Key => queuePrefix(queue, sid) + encodePart(sid)
 
 /**
- * Slot of the quota's cleanup action. It sorts after those of locks, so the waiting requests are removed before their
+ * Name of the quota's cleanup action. It sorts after those of locks, so the waiting requests are removed before their
  * quota.
  */
-export const cleanupKeyPart = (queue: Key): Key => encodePart("waiters") + encodePart(queue)
+export const actionName = (queue: Key): Key => encodePart("waiters") + encodePart(queue)
 
 /** Returns the quota after it grows by a block, or as much as is left of `max`. `taken` is the sum of all quotas. */
 export const growQuota = (own: number, taken: number, max: number): number =>

@@ -66,7 +66,7 @@ export const tupleName = ([first]: ReadonlyArray<unknown>): string | undefined =
 export interface Stats {
   readonly kind: Kind
   readonly name: string
-  /** The part of a collection: the name of its jobs or tuples, or a subscription. Empty if there is none. */
+  /** In the breakdown of a collection, the name of some jobs or tuples, or of a subscription. Otherwise empty. */
   readonly job: string
   readonly calls: number
   readonly errors: number

@@ -93,8 +93,8 @@ export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, se
 
 /**
  * The key of a cleanup action that does nothing. It only says that the session has ended by an orderly stop or in a new
- * epoch, so that its jobs and items are not charged an attempt. Actions are run and deleted in key order. This slot is
- * a tuple, which sorts last, so the cell is still there while the other actions run.
+ * epoch, so that its jobs and items are not charged an attempt. Actions are run and deleted in key order. The name of
+ * this one is a tuple, which sorts last, so the cell is still there while the other actions run.
  */
 export const plannedEndKey = (sid: string): Key => cleanupPrefix(sid) + encodePart(["planned"])
 

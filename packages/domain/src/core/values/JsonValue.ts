@@ -14,7 +14,7 @@ import {
 } from "./ValueCodec.ts"
 
 /**
- * Caches the last record's text and value. Taking a lock needs the same record three times in a row, and each
+ * Caches the last object's text and value. Taking a lock needs the same object three times in a row, and each
  * `stringify` takes 10,000 instructions.
  */
 let last: { readonly record: unknown; readonly text: string; readonly value: Value } | undefined

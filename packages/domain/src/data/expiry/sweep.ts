@@ -172,8 +172,8 @@ const sweepUnused = <A extends { readonly atMillis: number }>(
  */
 export const sweep = (tx: TxView, subject: Key, limit: number): number | undefined => {
   if (subject.startsWith(shared.elections))
-    // An election is in use while `record`, the cell of its leader's lock, exists.
-    return sweepUnused<Coordination.TermValue>(tx, subject, ({ record }) => tx.get(record) !== undefined)
+    // An election is in use while the cleanup action of its leader's lock exists.
+    return sweepUnused<Coordination.TermValue>(tx, subject, ({ actionKey }) => tx.get(actionKey) !== undefined)
   if (subject.startsWith(shared.barriers)) {
     // The generation is the last cell of a barrier. The cells before it belong to callers that wait at the barrier, or
     // have just been released. So the barrier is in use if there is any cell before the generation.

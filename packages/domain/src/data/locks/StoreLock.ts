@@ -1,14 +1,14 @@
 /**
  * Locks on paths in a store, for all processes that use it. A lock protects a path and everything below it.
  *
- * Locks are safe even if a process pauses. A lock has a *record*: the cleanup action that releases it when its session
- * ends. Every transaction under the lock has that record in its read set, so a process that was declared dead can't
- * commit anything more under it. Its work is interrupted with `LockLost`.
+ * Locks are safe even if a process pauses. A cleanup action releases a lock when its session ends. Every transaction
+ * under the lock has that action in its read set, so a process that was declared dead can't commit anything more under
+ * it. Its work is interrupted with `LockLost`.
  *
- * A request is one commit. It writes a record, and a ticket for each *node*, all with the same stamp. The nodes are the
- * requested paths and all their ancestors. If no conflicting ticket exists, that commit grants the lock. Otherwise the
- * request waits until the earlier conflicting tickets have gone, without polling. A free lock on a path of depth d
- * costs d range reads, d + 1 puts and d + 1 deletes.
+ * A request is one commit. It writes a cleanup action, and a ticket for each *node*, all with the same stamp. The nodes
+ * are the requested paths and all their ancestors. If no conflicting ticket exists, that commit grants the lock.
+ * Otherwise the request waits until the earlier conflicting tickets have gone, without polling. A free lock on a path
+ * of depth d costs d range reads, d + 1 puts and d + 1 deletes.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -39,7 +39,7 @@ import { countedLock } from "./internal/countedLock.ts"
 import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
 import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
-import { heldIfGranted } from "./internal/HeldRecord.ts"
+import { heldIfGranted } from "./internal/HeldRequest.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
@@ -230,9 +230,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const conflictRanges = lockOps.conflictRanges(this.prefix, nodes)
     return this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { engine, store, tree } = target
-      // For the search for deadlocks, the record of a waiting request lists all locks that its caller holds. That
-      // includes locks held in a scope or by a client of a server, which may be many. A request that is granted at once
-      // can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
+      // For the search for deadlocks, the cleanup action of a waiting request lists all locks that its caller holds.
+      // That includes locks held in a scope or by a client of a server, which may be many. A request that is granted at
+      // once can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const request = lookingOnce((tx, looks) =>
         looks
@@ -324,7 +324,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       },
       (tx, { nonce, session, stamp }) => {
         if (stamp === undefined) lockOps.releaseByNonce(tx, session.id, nonce)
-        else lockOps.release(tx, Cells.recordPrefix(session.id) + stamp)
+        else lockOps.release(tx, Cells.actionPrefix(session.id) + stamp)
       }
     )
   }

@@ -51,8 +51,8 @@ export const rangeOf = (session: SessionRef, { series }: RequestId): Range => {
 
 /**
  * Looks a request up. Returns its stamp if a copy of it has come before, `"late"` if a later request of its series has
- * come, or `undefined` if it is new. If the request has ended, its stamp is still returned, but no ticket or record has
- * that stamp any more.
+ * come, or `undefined` if it is new. If the request has ended, its stamp is still returned, but no ticket or cleanup
+ * action has that stamp any more.
  */
 export const find = (tx: TxView, session: SessionRef, id: RequestId): { readonly stamp: Key } | "late" | undefined => {
   const [last] = tx.range(rangeOf(session, id))

@@ -189,9 +189,9 @@ const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, shape: StoreS
   const { engine } = shape
   const { value: stored, version } = yield* versioned(store, "session.attach", (tx) => read(tx, id))
   if (stored === undefined || epochOf(stored.version) !== epochOf(version)) return yield* ended()
-  const slotPrefix = yield* yield* SessionNames
+  const namePrefix = yield* yield* SessionNames
   const { sessions } = knownOf(engine)
-  const session = sessions.get(id) ?? new AttachedSession(id, engine, stored, slotPrefix)
+  const session = sessions.get(id) ?? new AttachedSession(id, engine, stored, namePrefix)
   if (sessions.has(id)) return session
   sessions.set(id, session)
   observeAll(store, shape)
@@ -249,14 +249,11 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly mayHaveExpired = (): boolean => false
   readonly #engine: Engine
   readonly #origin: TokenRules.TokenOrigin
-  /**
-   * A *slot* is the key of a cleanup action within its session. Those that this server makes have a random prefix,
-   * because other servers make slots in the same session.
-   */
-  readonly #slotPrefix: string
-  #slots = 0
+  /** Random, because other servers name cleanup actions in the same session. */
+  readonly #namePrefix: string
+  #names = 0
 
-  constructor(id: string, engine: Engine, { leaseMillis, origin, version }: Stored, slotPrefix: string) {
+  constructor(id: string, engine: Engine, { leaseMillis, origin, version }: Stored, namePrefix: string) {
     super(id)
     this.leaseMillis = leaseMillis
     this.existsKey = Cells.existsKey(id)
@@ -264,7 +261,7 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
     this.firstToken = origin.token
     this.#engine = engine
     this.#origin = origin
-    this.#slotPrefix = slotPrefix
+    this.#namePrefix = namePrefix
   }
 
   readonly isOutdated = (): boolean => this.#engine.epoch > this.epoch
@@ -272,5 +269,5 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly tokenAt = (version: Version): number | undefined =>
     epochOf(version) === this.epoch ? TokenRules.tokenAt(this.#origin, version) : undefined
 
-  readonly nextSlot = (): Key => encodePart(`${this.#slotPrefix}${this.#slots++}`)
+  readonly uniqueName = (): Key => encodePart(`${this.#namePrefix}${this.#names++}`)
 }

@@ -3,10 +3,9 @@
  * process has a session, or may need what another session holds. Behind a server, a user's process sees only the
  * sessions of that user, and the server sees all.
  *
- * A long-running process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). Each such read is a
- * *round*. A short-lived process may end before its first round. So a process also reads them when it closes its store,
- * or finds a lock taken. It then waits only for the sessions that are suspect, to see whether they are dead
- * (`suspects.ts`).
+ * A long-running process reads all heartbeats on each tick, every quarter of a lease (`HeartbeatObserver.ts`). A
+ * short-lived process may end before its first tick. So a process also reads them when it closes its store, or finds a
+ * lock taken. It then waits only for the sessions that are suspect, to see whether they are dead (`suspects.ts`).
  *
  * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
@@ -41,8 +40,8 @@ const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
 
 const defaultLeaseMillis = timeoutsOf().leaseMillis
 
-/** One in so many rounds also looks for leftovers. */
-const roundsPerSearch = 16
+/** One in so many ticks also looks for leftovers. */
+const ticksPerSearch = 16
 
 /** Most suspects that a process watches at once, and most sessions of a user that it removes at once. */
 const maxSuspects = 64
@@ -79,10 +78,10 @@ class SessionWatch {
   /** The sessions of this process. */
   private readonly own = new Set<string>()
   /**
-   * Whether the process may need what other sessions hold. A round resets this when it finds no session in the store.
+   * Whether the process may need what other sessions hold. A tick resets this when it finds no session in the store.
    */
   private isNeeded = false
-  /** Set while a fiber runs the rounds. That fiber stops when this is replaced by another object. */
+  /** Set while a fiber runs the ticks. That fiber stops when this is replaced by another object. */
   private running: { readonly leaseMillis: number } | undefined
   private last: Look | undefined
   private hasSearched = false
@@ -140,22 +139,22 @@ class SessionWatch {
   }
 
   /**
-   * Starts the rounds. If they run already for a longer lease, they are replaced, because the shortest lease sets the
+   * Starts the ticks. If they run already for a longer lease, they are replaced, because the shortest lease sets the
    * pace.
    */
   private start(leaseMillis: number, clock: Clock.Clock): void {
     if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
     this.running = { leaseMillis }
-    const rounds = inBackground(outsideTimeSlices(this.provided(this.rounds(this.running))))
-    this.engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
+    const ticks = inBackground(outsideTimeSlices(this.provided(this.ticks(this.running))))
+    this.engine.fork(Effect.provideService(ticks, Clock.Clock, clock))
   }
 
-  private rounds(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
+  private ticks(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
     return Effect.gen({ self: this }, function* () {
       const observer = new HeartbeatObserver(run.leaseMillis)
       const [removeFor, cleanUpFor] = [oneFiberPerUser(this.fork), oneFiberPerUser(this.fork)]
       const isWanted = () => this.running === run && (this.isNeeded || this.own.size > 0)
-      for (let round = 0; isWanted(); round++) {
+      for (let tick = 0; isWanted(); tick++) {
         yield* Effect.sleep(run.leaseMillis / 4)
         if (!isWanted() || this.engine.isClosing) break
         // `isNeeded` is cleared before the read, and set again if the read finds a session. If a caller sets it during
@@ -176,7 +175,7 @@ class SessionWatch {
           })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
-        if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
+        if (tick % ticksPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
       }
       if (this.running === run) this.running = undefined
     })
@@ -264,7 +263,7 @@ class SessionWatch {
 
   /**
    * Runs when the store closes: searches for leftovers, and watches the suspects for a short time. Costs nothing if the
-   * rounds have run, and have seen no suspect.
+   * ticks have run, and have seen no suspect.
    */
   private atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
@@ -288,7 +287,7 @@ const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
 
 /**
  * Runs the cleanup for each user in a separate fiber, so that a user who leaves very much behind does not delay the
- * others. If that user's fiber is still busy, the work is dropped. A later round finds it again.
+ * others. If that user's fiber is still busy, the work is dropped. A later tick finds it again.
  */
 const oneFiberPerUser = (fork: (work: Effect.Effect<void, never, any>) => void): ForUser<any> => {
   const busy = new Set<string>()

@@ -62,19 +62,19 @@ export { remove, runCleanup } from "./afterSession.ts"
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, session: Session): boolean => Cells.isOpen(tx, session)
 
-/** Adds a cleanup action, to run when the session ends. `slot` must be unique within the session. */
-export const addCleanup = (tx: TxView, session: Session, slot: Key, cleanup: Cells.CleanupAction): void =>
-  tx.set(Cells.cleanupPrefix(session.id) + slot, Cells.cleanupValue(cleanup))
+/** Adds a cleanup action, to run when the session ends. `name` must be unique within the session. */
+export const addCleanup = (tx: TxView, session: Session, name: Key, cleanup: Cells.CleanupAction): void =>
+  tx.set(Cells.cleanupPrefix(session.id) + name, Cells.cleanupValue(cleanup))
 
-/** Returns the cleanup action at a slot. */
-export const cleanupAt = (tx: TxView, session: Session, slot: Key): Cells.CleanupAction | undefined => {
-  const value = tx.get(Cells.cleanupPrefix(session.id) + slot)
+/** Returns the cleanup action with this name. */
+export const cleanupAt = (tx: TxView, session: Session, name: Key): Cells.CleanupAction | undefined => {
+  const value = tx.get(Cells.cleanupPrefix(session.id) + name)
   return value === undefined ? undefined : Cells.cleanupOf(value)
 }
 
 /** Removes a cleanup action without running it. */
-export const dropCleanup = (tx: TxView, session: Session, slot: Key): void =>
-  tx.delete(Cells.cleanupPrefix(session.id) + slot)
+export const dropCleanup = (tx: TxView, session: Session, name: Key): void =>
+  tx.delete(Cells.cleanupPrefix(session.id) + name)
 
 class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
@@ -105,7 +105,7 @@ class OpenSession extends SessionEnd implements Session {
     this.existsCell = existsCell
   }
 
-  #slots = 0
+  #names = 0
 
   /**
    * Whether the owner has closed the session while it still had its lease. The work that this interrupts is then not to
@@ -131,7 +131,7 @@ class OpenSession extends SessionEnd implements Session {
     this.isOutdated() ? Effect.asVoid(Effect.timeoutOption(this.idle, this.leaseMillis)) : Effect.void
   )
 
-  nextSlot = (): Key => encodePart(this.#slots++)
+  uniqueName = (): Key => encodePart(this.#names++)
 
   mayHaveExpired = (): boolean => this.renewals.isOverdue()
 

@@ -52,7 +52,7 @@ export const isOfCells = (cause: Cause.Cause<StoreError>): boolean =>
 
 /**
  * Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. An
- * action that can't run, for example on a corrupt cell, is logged and stays for a later round.
+ * action that can't run, for example on a corrupt cell, is logged and stays for a later tick.
  */
 export const runCleanup = <Id>(
   store: StoreKey<Id>,
@@ -128,7 +128,7 @@ export type ForUser<Id> = (
 
 /**
  * Runs the cleanup of all ended sessions that have actions in a range. A cleanup that fails does not stop the others,
- * and runs again in a later round. If `forUser` is given, all sessions of each user are handed to it together.
+ * and runs again in a later tick. If `forUser` is given, all sessions of each user are handed to it together.
  */
 export const cleanUpOrphans = <Id>(
   store: StoreKey<Id>,

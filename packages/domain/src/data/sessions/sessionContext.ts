@@ -40,8 +40,8 @@ export interface Session {
   readonly longestBlock: Effect.Effect<number>
   /** Whether another process may have removed the session unnoticed, as after a pause of this one. */
   readonly mayHaveExpired: () => boolean
-  /** Returns a key for a cleanup action, unique within the session. */
-  readonly nextSlot: () => Key
+  /** Returns a name for a cleanup action, unique within the session. */
+  readonly uniqueName: () => Key
   /** Waits for the end of the session, then fails. */
   readonly lost: Effect.Effect<never, SessionLost>
   /**

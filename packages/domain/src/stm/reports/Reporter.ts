@@ -56,7 +56,7 @@ export class Reporter {
   private readonly transactions = new Map<string, Tally>()
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
   /** The tallies of the parts of collections. */
-  private readonly parts = new Map<string, Tally>()
+  private readonly breakdowns = new Map<string, Tally>()
   /** The tallies that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
@@ -85,15 +85,15 @@ export class Reporter {
   }
 
   /**
-   * Returns the tally of a part of a collection: the jobs or tuples with one name, or a subscription. Beyond `maxNames`
-   * parts, returns that of the whole collection.
+   * Returns the tally of a collection's jobs or tuples with one name, or of one subscription. Beyond `maxNames` names,
+   * returns that of the whole collection.
    */
-  part(kind: Stats.Kind, collection: string, name: string | undefined): Tally {
+  breakdown(kind: Stats.Kind, collection: string, name: string | undefined): Tally {
     if (name === undefined) return this.tally(kind, collection)
     const id = `${kind} ${collection.length} ${collection}${name}`
-    let tally = this.parts.get(id)
-    if (tally === undefined && this.parts.size < maxNames)
-      this.parts.set(id, (tally = new Tally(kind, collection, this.onActive, name)))
+    let tally = this.breakdowns.get(id)
+    if (tally === undefined && this.breakdowns.size < maxNames)
+      this.breakdowns.set(id, (tally = new Tally(kind, collection, this.onActive, name)))
     return tally ?? this.tally(kind, collection)
   }
 
@@ -171,7 +171,7 @@ export class Reporter {
       tally.call()
       tally.detail = skewInWords(skewMillis)
     }
-    for (const byName of [this.parts, ...this.others.values()])
+    for (const byName of [this.breakdowns, ...this.others.values()])
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
     const moment = { process, atMillis: Math.floor(this.engine.nowMillis()), monotonicMillis: monotonicMillis(clock) }
     const [atMillis, tallies] = [Math.floor(this.sinceMillis), this.active.splice(0)]

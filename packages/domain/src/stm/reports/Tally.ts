@@ -38,8 +38,7 @@ export class Tally {
   readonly kind: Kind
   readonly name: string
   /**
-   * If the tally is for a part of a collection, the name of that part: the name of some jobs or tuples, or of a
-   * subscription. Otherwise empty.
+   * In the breakdown of a collection, the name of some jobs or tuples, or of a subscription. Otherwise empty.
    */
   readonly job: string
   /** Whether it has counted something since the last report. */

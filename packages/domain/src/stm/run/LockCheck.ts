@@ -2,8 +2,8 @@
  * Keeps the body of a transaction from running under a lock that is lost. `LockFences.ts` lists the locks that a fiber
  * holds, and `runTransaction.ts` adds this participant if there are any.
  *
- * A held lock has a *record*, a cell that exists until the lock is released or lost. Each attempt reads the records
- * first. They are then in its read set, so its commit also fails if a lock is lost meanwhile.
+ * Each attempt first reads the cleanup actions of the locks. They are then in its read set, so its commit also fails if
+ * a lock is lost meanwhile.
  */
 import * as Effect from "effect/Effect"
 import { concat } from "../../core/commits/Reads.ts"
@@ -20,8 +20,8 @@ export class LockCheck implements Participant {
   }
 
   /**
-   * Reads the records of the locks. A single round trip fetches them and the first reads of a lone operation. If a record
-   * is gone, the body does not run. The fiber is interrupted instead, and the lock's guard reports the loss.
+   * Reads the cleanup actions of the locks. A single round trip fetches them and the first reads of a lone operation.
+   * If one is gone, the body does not run. The fiber is interrupted instead, and the lock's guard reports the loss.
    */
   beforeBody(attempt: Attempt): Work {
     const { fences } = this
@@ -29,7 +29,7 @@ export class LockCheck implements Participant {
     const check = Effect.suspend(() =>
       attempt.performAlone({
         firstReads:
-          ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ recordKey }) => recordKey), ranges: [] })),
+          ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ actionKey }) => actionKey), ranges: [] })),
         opening: undefined,
         run: (tx) => firstLost(tx, fences)
       })

@@ -1,8 +1,8 @@
 /**
  * Keeps the list of the locks under which a fiber runs, so that its transactions stop when one is lost. Each entry is a
- * *fence*. It names the lock's *record*: a cell that exists as long as the lock is held. Every transaction under the
- * lock reads that record before its body runs (`LockCheck.ts`). If the record is gone, the transaction can't continue
- * or commit.
+ * *fence*. It names the lock's cleanup action, which exists as long as the lock is held. Every transaction under the
+ * lock reads that cell before its body runs (`LockCheck.ts`). If the cell is gone, the transaction can't continue or
+ * commit.
  */
 import * as Context from "effect/Context"
 import type { Key } from "../../core/keys/Key.ts"
@@ -12,7 +12,7 @@ import type { TxView } from "../kernel/TxView.ts"
 /** A held lock, as the transactions under it check it. */
 export interface Fence {
   readonly engine: Engine
-  readonly recordKey: Key
+  readonly actionKey: Key
   /** Whether the lock was released. Work that still runs under it is a bug of the program. */
   readonly isReleased: () => boolean
   /** Marks the lock as lost, and interrupts its holder. */
@@ -31,8 +31,8 @@ export const fencesOf = (context: Context.Context<never>, engine: Engine): Reado
 }
 
 /**
- * Returns the first lock whose record is gone, if any. Adds the records that it reads to the read set. This is step 11
- * in docs/internals/LOCKS.md.
+ * Returns the first lock whose cleanup action is gone, if any. Adds the cells that it reads to the read set. This is
+ * step 11 in docs/internals/LOCKS.md.
  */
-export const firstLost = <F extends Pick<Fence, "recordKey">>(tx: TxView, fences: ReadonlyArray<F>): F | undefined =>
-  fences.find(({ recordKey }) => tx.get(recordKey) === undefined)
+export const firstLost = <F extends Pick<Fence, "actionKey">>(tx: TxView, fences: ReadonlyArray<F>): F | undefined =>
+  fences.find(({ actionKey }) => tx.get(actionKey) === undefined)

@@ -1,7 +1,7 @@
 /**
  * Keeps a function that only reads from conflicting with writers, although its transaction writes. A server runs each
- * call of a function in a transaction that also stores the call's outcome. These writes are the *records* here. They
- * alone would make the commit validate all that the function's body has read.
+ * call of a function in a transaction that also stores the call's outcome. These bookkeeping writes alone would make
+ * the commit validate all that the function's body has read.
  *
  * If the body writes nothing, its result is right for its snapshot, whatever commits later. So its reads leave the read
  * set, and the commit validates only those that were made around it.
@@ -20,8 +20,8 @@ export interface OrderedCall {
   noteDataWrite(): void
 }
 
-class RecordedReader implements Participant {
-  static readonly is = typeId(this, "RecordedReader")
+class ReadOnlyBody implements Participant {
+  static readonly is = typeId(this, "ReadOnlyBody")
   private readonly call: OrderedCall | undefined
   /**
    * Set once the body has ended without a write. `forgotten`: its reads have left the read set. `kept`: they stay
@@ -33,7 +33,7 @@ class RecordedReader implements Participant {
     this.call = call
   }
 
-  /** The writes of the records have made the transaction a writer, which could not hold its version. */
+  /** The bookkeeping writes have made the transaction a writer, which could not hold its version. */
   beforeBody({ transaction }: Attempt): undefined {
     if (this.reads !== undefined) transaction.isWriter = false
     this.reads = undefined
@@ -47,7 +47,7 @@ class RecordedReader implements Participant {
     engine.reader.closeSnapshot(snapshot)
     this.reads = mayCommit(root, false) && !snapshot.needsCheck ? "forgotten" : "kept"
     if (this.reads === "forgotten") journal.forgetReadsAfter(entries, ranges)
-    // The records don't mind a time from before the body.
+    // The bookkeeping writes don't mind a time from before the body.
     root.hasOldTime = undefined
   }
 
@@ -59,9 +59,9 @@ class RecordedReader implements Participant {
   }
 }
 
-/** Whether the body of the current attempt has ended as a reader, so that all further operations only record its result. */
-export const isRecordedReader = (transaction: RunningTransaction): boolean =>
-  transaction.find(RecordedReader.is)?.reads !== undefined
+/** Whether the body of the current attempt has ended as a reader, so that all further operations are bookkeeping. */
+export const hasEndedAsReader = (transaction: RunningTransaction): boolean =>
+  transaction.find(ReadOnlyBody.is)?.reads !== undefined
 
 /** Must run inside a transaction that has not written yet. */
 export const asReader = <A, E, R>(body: Effect.Effect<A, E, R>, call: OrderedCall | undefined) =>
@@ -70,7 +70,7 @@ export const asReader = <A, E, R>(body: Effect.Effect<A, E, R>, call: OrderedCal
     const [entries, ranges] = [root.journal.entries.length, root.journal.ranges?.length ?? 0]
     return Effect.tap(body, () => {
       if (transaction.isWriter) return Effect.sync(() => call?.noteDataWrite())
-      const reader = transaction.find(RecordedReader.is) ?? transaction.join(new RecordedReader(call))
+      const reader = transaction.find(ReadOnlyBody.is) ?? transaction.join(new ReadOnlyBody(call))
       return inAttempt(() => reader.afterReads(root, entries, ranges))
     })
   })

@@ -33,7 +33,7 @@ interface Handled {
 const begin = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
   const engine = Context.getOrUndefined(context, store)?.engine
   if (engine?.reporter === undefined) return undefined
-  const tally = engine.reporter.part("handler", name, subscription)
+  const tally = engine.reporter.breakdown("handler", name, subscription)
   const call = { beganMillis: monotonicMillis(engine.clock) }
   tally.enter(call)
   return (exit: Exit.Exit<unknown, unknown>): undefined => {

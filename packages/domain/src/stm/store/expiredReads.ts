@@ -19,7 +19,7 @@ import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { Restart } from "../kernel/Ending.ts"
 import type { Participant, Work } from "../kernel/Participant.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
-import { isRecordedReader } from "../run/asReader.ts"
+import { hasEndedAsReader } from "../run/asReader.ts"
 import { StepLimit } from "./StepLimit.ts"
 
 /** The collection of an expired item. */
@@ -90,7 +90,7 @@ class ExpiredReads implements Participant {
  * writes.
  */
 const isWriting = ({ journal, transaction }: Attempt): boolean =>
-  (journal.hasWrites || transaction.options.external !== undefined) && !isRecordedReader(transaction)
+  (journal.hasWrites || transaction.options.external !== undefined) && !hasEndedAsReader(transaction)
 
 /**
  * Removes those of the items that are unchanged. It reads each one again, because an operation that was run again has

@@ -13,7 +13,7 @@ import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { ReadPoint } from "../kernel/Snapshot.ts"
 import type { TxView } from "../kernel/TxView.ts"
-import { isRecordedReader } from "../run/asReader.ts"
+import { hasEndedAsReader } from "../run/asReader.ts"
 
 /**
  * Priority can't keep entries from expiring, so a slow writer among entries that keep expiring would never end. After
@@ -44,7 +44,7 @@ class LiveReads implements Participant {
     if (version > last.version || position > last.position)
       this.moved = { version, position, millis: storeMillis(engine.backend.capabilities, transaction.clock()) }
     if (this.moved === undefined || this.moved.millis < this.untilMillis) return
-    if (this.restarts === maxExpiryRestarts || isRecordedReader(transaction)) return
+    if (this.restarts === maxExpiryRestarts || hasEndedAsReader(transaction)) return
     this.restarts++
     // The next attempt of a reader holds its version, so its snapshot moves only if it is lost.
     if (!transaction.isWriter) transaction.keepsSnapshot = true

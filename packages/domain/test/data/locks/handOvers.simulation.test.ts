@@ -16,7 +16,7 @@ import type { Change } from "../../../src/core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../src/core/keys/Key.ts"
 import * as SystemKeys from "../../../src/core/SystemKeys.ts"
 import { Coordination, Lock, Store } from "../../../src/index.ts"
-import type { HeldRecord } from "../../../src/data/locks/internal/HeldRecord.ts"
+import type { HeldRequest } from "../../../src/data/locks/internal/HeldRequest.ts"
 import { type AnyLock, Holding } from "../../../src/data/locks/LockTree.ts"
 import { retry } from "../../../src/stm/kernel/TxView.ts"
 import * as Operation from "../../../src/stm/run/Operation.ts"
@@ -334,7 +334,7 @@ interface Holder {
   readonly of: string
   readonly weight: number
   readonly permits: number
-  readonly recordKey: Key
+  readonly actionKey: Key
 }
 
 /** Callers of three processes, while feeds are cut, epochs begin, a process is paused beyond its lease, and one dies. */
@@ -345,13 +345,13 @@ const disturbed = Effect.fnUntraced(function* (seed: number) {
   const tree = Lock.make("tree")
   const holders = new Set<Holder>()
   const grants = [0, 0, 0]
-  const hold = (process: number, claims: ReadonlyArray<Omit<Holder, "recordKey">>) =>
+  const hold = (process: number, claims: ReadonlyArray<Omit<Holder, "actionKey">>) =>
     Effect.gen(function* () {
-      const { recordKey } = (yield* Holding).at(-1) as HeldRecord<Store>
-      const own = claims.map((claim) => ({ ...claim, recordKey }))
+      const { actionKey } = (yield* Holding).at(-1) as HeldRequest<Store>
+      const own = claims.map((claim) => ({ ...claim, actionKey }))
       for (const each of own) holders.add(each)
-      // A holder whose record is gone can commit nothing, and is about to learn that.
-      const valid = [...holders].filter((each) => server.sync!.cell(each.recordKey) !== undefined)
+      // A holder whose cleanup action is gone can commit nothing, and is about to learn that.
+      const valid = [...holders].filter((each) => server.sync!.cell(each.actionKey) !== undefined)
       for (const { of } of own) {
         const same = valid.filter((each) => each.of === of)
         const taken = same.reduce((sum, { weight }) => sum + weight, 0)

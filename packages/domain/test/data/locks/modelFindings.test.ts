@@ -37,23 +37,23 @@ const sessionOf = (sid: string) => ({ id: sid, existsKey: SessionCells.existsKey
 class Town {
   store = new ModelStore()
   private readonly waiting = new Map<Key, { readonly watch: Pending; readonly ahead: TicketsAhead }>()
-  /** The records of the requests whose waits a commit has ended. */
+  /** The cleanup actions of the requests whose waits a commit has ended. */
   readonly woken: Array<Key> = []
 
   commit<A>(operation: (tx: TxView) => A): { readonly value: A; readonly version: number } {
     const { request, value } = runOperation(this.store, operation)
     const { changes, store, version } = applyRequest(this.store, { request, isStale: false })!
     this.store = store
-    for (const [recordKey, { ahead, watch }] of this.waiting) {
+    for (const [actionKey, { ahead, watch }] of this.waiting) {
       const keys = keysRead(watch, changes)
       if (keys.length === 0 || ahead.strikeOff(keys) === "waits") continue
-      this.woken.push(recordKey)
-      this.waiting.delete(recordKey)
+      this.woken.push(actionKey)
+      this.waiting.delete(actionKey)
     }
     return { value: value as A, version }
   }
 
-  /** A request; its record's key. */
+  /** A request; its cleanup action's key. */
   ask(
     sid: string,
     claims: { readonly read?: ReadonlyArray<string>; readonly write?: ReadonlyArray<string> },
@@ -63,30 +63,30 @@ class Town {
     const nodes = Rules.expand((claims.read ?? []).map(chain), (claims.write ?? []).map(chain))
     const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: sid, nonce: "", ...more } as const
     const { value, version } = this.commit((tx) => lockOps.append(tx, sessionOf(sid), cleanup))
-    return Cells.recordPrefix(sid) + stampBytes(version, value!)
+    return Cells.actionPrefix(sid) + stampBytes(version, value!)
   }
 
   /** Whether a request is granted; one that is not waits from now on. */
-  isGranted(recordKey: Key): boolean {
+  isGranted(actionKey: Key): boolean {
     const { request, value: ahead } = runOperation(this.store, (tx) =>
-      lockOps.ticketsAhead(tx, recordKey, tree, this.nodesOf(tx, recordKey))
+      lockOps.ticketsAhead(tx, actionKey, tree, this.nodesOf(tx, actionKey))
     )
-    if (ahead?.isGranted === false) this.waiting.set(recordKey, { watch: { request, isStale: false }, ahead })
+    if (ahead?.isGranted === false) this.waiting.set(actionKey, { watch: { request, isStale: false }, ahead })
     return ahead?.isGranted === true
   }
 
-  release(recordKey: Key): void {
-    this.commit((tx) => lockOps.release(tx, recordKey))
+  release(actionKey: Key): void {
+    this.commit((tx) => lockOps.release(tx, actionKey))
   }
 
   /** Requests of the cycle that a request is told of. */
-  cycle(recordKey: Key): number | undefined {
-    const sid = SessionCells.sidOf(recordKey, SessionCells.prefixes.cleanup)
-    return runOperation(this.store, (tx) => cycleThrough(tx, recordKey, sid)).value?.length
+  cycle(actionKey: Key): number | undefined {
+    const sid = SessionCells.sidOf(actionKey, SessionCells.prefixes.cleanup)
+    return runOperation(this.store, (tx) => cycleThrough(tx, actionKey, sid)).value?.length
   }
 
-  private nodesOf(tx: TxView, recordKey: Key) {
-    return (SessionCells.cleanupOf(tx.get(recordKey)!) as SessionCells.Unlock).nodes
+  private nodesOf(tx: TxView, actionKey: Key) {
+    return (SessionCells.cleanupOf(tx.get(actionKey)!) as SessionCells.Unlock).nodes
   }
 }
 

@@ -27,7 +27,7 @@ const shape = (key: Key, before: Cell | undefined, after: Cell | undefined): str
   if (!key.startsWith(SessionCells.prefixes.cleanup)) return undefined
   const cleanup = SessionCells.cleanupOf((after ?? before)!.value) as SessionCells.Unlock
   const nodes = cleanup.nodes.map(({ mode, node }) => `/${KeyDecode.decode(node).join("/")} ${mode}`).sort()
-  return `${sign} record of ${nodes.join(", ")}, holding ${cleanup.holding.length}${cleanup.upgrades === undefined ? "" : ", upgrades"}`
+  return `${sign} cleanup action of ${nodes.join(", ")}, holding ${cleanup.holding.length}${cleanup.upgrades === undefined ? "" : ", upgrades"}`
 }
 
 const shapes = (changes: ReadonlyArray<string | undefined>): string =>

@@ -69,8 +69,8 @@ const operationOf = (client: Client, kind: CommitKind): ((tx: TxView) => unknown
     case "upgrade":
       return (tx) => lockOps.append(tx, session, cleanupFor(client, additionalNodes(client), newestLock(client)))
     case "convert": {
-      const { nodes, recordKey } = newestLock(client)
-      return (tx) => lockOps.applyUpgrade(tx, recordKey, recordKeyOf(client), nodes, additionalNodes(client))
+      const { nodes, actionKey } = newestLock(client)
+      return (tx) => lockOps.applyUpgrade(tx, actionKey, actionKeyOf(client), nodes, additionalNodes(client))
     }
     case "write": {
       const { node } = currentAction(client) as Extract<Action, { readonly act: "write" }>
@@ -81,11 +81,11 @@ const operationOf = (client: Client, kind: CommitKind): ((tx: TxView) => unknown
       }
     }
     case "downgrade":
-      return (tx) => lockOps.downgrade(tx, newestLock(client).recordKey, nodesOf(requestOf(client)))
+      return (tx) => lockOps.downgrade(tx, newestLock(client).actionKey, nodesOf(requestOf(client)))
     case "cancel":
       return (tx) => lockOps.releaseByNonce(tx, client.sid, client.asking!.nonce)
     case "release":
-      return (tx) => lockOps.release(tx, newestLock(client).recordKey)
+      return (tx) => lockOps.release(tx, newestLock(client).actionKey)
   }
 }
 
@@ -183,13 +183,13 @@ export const releaseAll = (store: ModelStore, before: Client): Client => {
   return { ...client, phase: "done" }
 }
 
-const recordKeyOf = ({ asking, sid }: Client): Key => Cells.recordPrefix(sid) + asking!.stamp!
+const actionKeyOf = ({ asking, sid }: Client): Key => Cells.actionPrefix(sid) + asking!.stamp!
 
 /** Checks whether the lock is granted. If not, the client waits. */
 export const checkGrant = (store: ModelStore, client: Client): Client => {
   const nodes = nodesOf(requestOf(client))
   const { request, value: ahead } = runOperation(store, (tx) =>
-    lockOps.ticketsAhead(tx, recordKeyOf(client), tree, nodes)
+    lockOps.ticketsAhead(tx, actionKeyOf(client), tree, nodes)
   )
   if (ahead === undefined) return releaseAll(store, client)
   return ahead.isGranted
@@ -215,15 +215,15 @@ export const lookAgain = (client: Client): Client => ({ ...client, phase: "look"
 
 const onGranted = (store: ModelStore, client: Client): Client => {
   const { asking, sid } = client
-  const [recordKey, nodes] = [recordKeyOf(client), nodesOf(requestOf(client))]
-  const lock: HeldLock = { sid, stamp: asking!.stamp!, recordKey, at: asking!.version, nodes, token: store.version }
+  const [actionKey, nodes] = [actionKeyOf(client), nodesOf(requestOf(client))]
+  const lock: HeldLock = { sid, stamp: asking!.stamp!, actionKey, at: asking!.version, nodes, token: store.version }
   const held = [...client.held, lock]
   return startNextAction(store, { ...client, watch: undefined, asking: undefined, held, at: client.at + 1 })
 }
 
 /** Checks whether the request is part of a deadlock. If so, the client gives up. */
 export const checkDeadlock = (store: ModelStore, client: Client): Client => {
-  const { value } = runOperation(store, (tx) => cycleThrough(tx, recordKeyOf(client), client.sid))
+  const { value } = runOperation(store, (tx) => cycleThrough(tx, actionKeyOf(client), client.sid))
   if (value !== undefined) return releaseAll(store, client)
   return client.script[client.at]!.act === "upgrade" ? send(store, client, "convert") : { ...client, phase: "look" }
 }

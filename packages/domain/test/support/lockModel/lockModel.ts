@@ -65,10 +65,10 @@ const checkState = ({ clients, violation, store }: State): string | undefined =>
   if (violation !== undefined) return violation
   const held = clients.flatMap(({ held: locks, isDead, name }) =>
     locks.flatMap((lock) => {
-      const record = store.cell(lock.recordKey)
-      if (record === undefined) return []
+      const action = store.cell(lock.actionKey)
+      if (action === undefined) return []
       // A commit of a dead client may have taken effect without its knowledge.
-      const { nodes } = isDead ? (SessionCells.cleanupOf(record.value) as SessionCells.Unlock) : lock
+      const { nodes } = isDead ? (SessionCells.cleanupOf(action.value) as SessionCells.Unlock) : lock
       return [{ name, nodes }]
     })
   )

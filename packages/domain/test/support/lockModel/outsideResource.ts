@@ -20,11 +20,11 @@ import {
 } from "./state.ts"
 
 /** Whether a lock exists and is granted. */
-export const isGranted = (store: ModelStore, { nodes, recordKey, stamp }: HeldLock): boolean =>
-  store.cell(recordKey) !== undefined &&
+export const isGranted = (store: ModelStore, { nodes, actionKey, stamp }: HeldLock): boolean =>
+  store.cell(actionKey) !== undefined &&
   runOperation(store, (tx) => lockOps.latestBlocker(tx, tree, nodes, stamp)).value === undefined
 
-const isSame = (a: HeldLock, b: HeldLock): boolean => a.recordKey === b.recordKey
+const isSame = (a: HeldLock, b: HeldLock): boolean => a.actionKey === b.actionKey
 
 /** Locks whose token may still arrive at a resource. */
 const activeTokens = ({ clients }: State): ReadonlyArray<HeldLock> =>

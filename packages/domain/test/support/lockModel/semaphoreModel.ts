@@ -18,7 +18,7 @@ import { applyRequest, keysRead, ModelStore, type Pending, runOperation } from "
 interface Request extends Demand {
   /** The position at the start. The waiter has the last. */
   readonly number: number
-  readonly recordKey: Key
+  readonly actionKey: Key
 }
 
 interface State {
@@ -57,21 +57,21 @@ const initial = (demands: ReadonlyArray<Demand>): State => {
       modeOps.requestPermits(tx, queueOf(permits), session, "", fields, false)
     )
     store = applyRequest(store, { request, isStale: false })!.store
-    return { permits, weight, number, recordKey: Cells.modesRecordPrefix(session.id) + stampBytes(store.version, 0) }
+    return { permits, weight, number, actionKey: Cells.modesActionPrefix(session.id) + stampBytes(store.version, 0) }
   })
   return { store, queue, holders: grantInOrder(queue, 0), waiter: "looks" }
 }
 
 const look = (state: State, own: Request): State => {
   const { request, value: ahead } = runOperation(state.store, (tx) =>
-    modeOps.ticketsAhead(tx, prefix, own.recordKey, own)
+    modeOps.ticketsAhead(tx, prefix, own.actionKey, own)
   )
   if (ahead === undefined) return { ...state, waiter: "lost" }
   return { ...state, waiter: ahead.isGranted ? "holds" : { ahead, watch: { request, isStale: false } } }
 }
 
 const leave = (state: State, position: number): State => {
-  const { request } = runOperation(state.store, (tx) => modeOps.release(tx, state.queue[position]!.recordKey))
+  const { request } = runOperation(state.store, (tx) => modeOps.release(tx, state.queue[position]!.actionKey))
   const { changes, store } = applyRequest(state.store, { request, isStale: false })!
   const queue = state.queue.toSpliced(position, 1)
   const holders = grantInOrder(queue, state.holders - Number(position < state.holders))

@@ -59,7 +59,7 @@ export interface HeldLock {
   /** Position in the queue of requests. */
   readonly stamp: Key
   /** The key under which the store keeps the request. */
-  readonly recordKey: Key
+  readonly actionKey: Key
   /** The version at which it was requested. */
   readonly at: Version
   readonly nodes: ReadonlyArray<NodeMode>

@@ -92,9 +92,9 @@ const findOvertaken = (state: State, i: number, client: Client): string | undefi
   for (const [j, other] of state.clients.entries()) {
     const { asking } = other
     if (j === i || asking?.stamp === undefined || asking.version >= lock.at) continue
-    const record = state.store.cell(Cells.recordPrefix(other.sid) + asking.stamp)
-    if (record === undefined) continue
-    const cleanup = SessionCells.cleanupOf(record.value) as SessionCells.Unlock
+    const action = state.store.cell(Cells.actionPrefix(other.sid) + asking.stamp)
+    if (action === undefined) continue
+    const cleanup = SessionCells.cleanupOf(action.value) as SessionCells.Unlock
     if (!areCompatible(cleanup.nodes, lock.nodes))
       return `${client.name} is granted before ${other.name}, which requested it earlier`
   }

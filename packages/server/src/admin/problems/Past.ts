@@ -2,8 +2,8 @@
  * Groups the reports of all processes by what they are about, such as one transaction or one queue, and computes which
  * run times and waits are usual for each. Pure.
  *
- * The stats of a collection can be split into *parts*: a job queue by the names of its jobs, a topic by its
- * subscriptions, a tuple space by its kinds of tuples. `Stats.job` has the name of the part. `Stats.course` has the
+ * The stats of a collection can be broken down: a job queue by the names of its jobs, a topic by its
+ * subscriptions, a tuple space by its kinds of tuples. `Stats.job` has that name. `Stats.course` has the
  * times of the first and the last call, the longest gap between calls, and the longest wait.
  */
 import * as Histogram from "@weft/domain/core/reports/Histogram"
@@ -14,7 +14,7 @@ export const recentMillis = 300_000
 export const hourMillis = 3_600_000
 export const dayMillis = 24 * hourMillis
 
-/** All that was reported about one name, or about one part of a collection. */
+/** All that was reported about one name, or about one entry in the breakdown of a collection. */
 export interface Track {
   /** The sum of all its reports of the last two weeks. */
   readonly total: Stats
@@ -35,9 +35,9 @@ export class Past {
 
   constructor(minutes: InspectHistory.History, days: InspectHistory.History) {
     this.recent = { ...minutes, steps: minutes.steps.slice(-recentMillis / minutes.stepMillis) }
-    const byPart = (all: ReadonlyArray<Stats>) => Map.groupBy(all, (each) => JSON.stringify([idOf(each), each.job]))
-    const recent = byPart(this.recent.steps.flat())
-    this.all = Array.from(byPart(days.steps.flatMap(sumByName)), ([id, own]) => ({
+    const byTrack = (all: ReadonlyArray<Stats>) => Map.groupBy(all, (each) => JSON.stringify([idOf(each), each.job]))
+    const recent = byTrack(this.recent.steps.flat())
+    this.all = Array.from(byTrack(days.steps.flatMap(sumByName)), ([id, own]) => ({
       total: own.reduce(add),
       days: own.filter(({ course }) => course !== undefined),
       recent: recent.get(id) ?? []
@@ -45,13 +45,13 @@ export class Past {
     this.byName = Map.groupBy(this.all, ({ total }) => idOf(total))
   }
 
-  /** The tracks of all parts of a collection. */
-  parts(kind: Kind, name: string): ReadonlyArray<Track> {
+  /** All tracks of a collection. */
+  breakdown(kind: Kind, name: string): ReadonlyArray<Track> {
     return this.byName.get(idOf({ kind, name })) ?? []
   }
 
-  of(kind: Kind, name: string, part = ""): Track | undefined {
-    return this.parts(kind, name).find(({ total }) => total.job === part)
+  of(kind: Kind, name: string, job = ""): Track | undefined {
+    return this.breakdown(kind, name).find(({ total }) => total.job === job)
   }
 }
 

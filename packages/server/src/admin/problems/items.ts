@@ -60,7 +60,7 @@ const ageOf = Effect.fnUntraced(function* (
         course && course.version >= item.version ? Math.max(age, nowMillis - course.lastMillis) : age,
       0
     )
-  const offers = past.parts("offer", collection)
+  const offers = past.breakdown("offer", collection)
   const recent = offers.flatMap((track) => track.recent)
   const millis = ageBy([...recent, ...offers.flatMap((track) => track.days)])
   // If a recent report is from before the item, the estimate is good. Otherwise the item may be older than the recent
@@ -72,7 +72,7 @@ const ageOf = Effect.fnUntraced(function* (
 
 /** Milliseconds since any consumer last took an item. `Infinity` if no take was reported. */
 const sinceTake = ({ nowMillis, past }: Look, collection: string): number =>
-  nowMillis - Math.max(...past.parts("take", collection).map(({ total }) => total.course?.lastMillis ?? -Infinity))
+  nowMillis - Math.max(...past.breakdown("take", collection).map(({ total }) => total.course?.lastMillis ?? -Infinity))
 
 /** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
 const ofHandlers = Effect.fnUntraced(function* (
@@ -127,7 +127,7 @@ const lateItems = Effect.fnUntraced(function* (
     cause: causeOf(item.failure).cause,
     detail: isIdle(takes, look.nowMillis)
       ? "Nobody takes them. Check that a consumer runs"
-      : withPace("The consumers don't keep up", look.past.parts("handler", collection), look.nowMillis)
+      : withPace("The consumers don't keep up", look.past.breakdown("handler", collection), look.nowMillis)
   })
 })
 
@@ -146,9 +146,9 @@ export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection
   const problems = [
     ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")))
   ]
-  const offers = items.waiting.length === 0 ? [] : look.past.parts("offer", collection)
+  const offers = items.waiting.length === 0 ? [] : look.past.breakdown("offer", collection)
   const isStarved =
-    offers.length > 0 && look.past.parts("take", collection).length === 0 && (yield* SpaceStatus.hasTakers(collection))
+    offers.length > 0 && look.past.breakdown("take", collection).length === 0 && (yield* SpaceStatus.hasTakers(collection))
   for (const { total } of offers) {
     if (!isStarved && look.past.of("take", collection, total.job) === undefined) continue
     const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, manyTuples)

@@ -141,7 +141,7 @@ const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
 const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
 
 export const usualWaitIn = ({ nowMillis, past }: Look, queue: string): number =>
-  Math.max(0, ...past.parts("queue", queue).map((track) => usualWait(track, nowMillis)))
+  Math.max(0, ...past.breakdown("queue", queue).map((track) => usualWait(track, nowMillis)))
 
 /** What is wrong with a queue as a whole, and with its workers. */
 export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
@@ -168,7 +168,7 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
       isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
       overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
         list: "waiting",
-        detail: withPace(backlog, past.parts("queue", name), nowMillis),
+        detail: withPace(backlog, past.breakdown("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(counts) })
       }),
     unreadable(facts, name, noun),
@@ -238,7 +238,7 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   problems.push(...about({ subject: "job", collection }, ofOutbox(facts)))
   const names = new Set([
     ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ record }) => record.name),
-    ...past.parts("queue", collection).map(({ total }) => total.job || undefined)
+    ...past.breakdown("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {
     const subject = { subject: "job", collection, name } as const

@@ -177,7 +177,7 @@ const paceOf = ({ recent, total }: Track, nowMillis: number) => {
   const median = Histogram.percentile(latest.times, 0.5) ?? 0
   // `total` includes the latest calls. If these are the slowest, this is the 75th percentile of the earlier ones.
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
-  return { part: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
+  return { job: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
 }
 
 const earlier = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
@@ -193,7 +193,7 @@ export const withPace = (sentence: string, tracks: ReadonlyArray<Track>, nowMill
   const paces = tracks.flatMap((track) => paceOf(track, nowMillis) ?? [])
   const [pace] = paces.toSorted((a, b) => b.calls * b.median - a.calls * a.median)
   if (pace === undefined) return sentence
-  const runs = tracks.length > 1 && pace.part !== "" ? `Runs of ${JSON.stringify(pace.part)}` : "Runs"
+  const runs = tracks.length > 1 && pace.job !== "" ? `Runs of ${JSON.stringify(pace.job)}` : "Runs"
   return `${sentence}. ${runs} take ${roughly(pace.median)}${pace.before === undefined ? "" : `. ${earlier(pace.before)}`}`
 }
 

@@ -69,7 +69,7 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
   if (members.length === 0) {
     return yield* invalid(
       `The module ${file} exports no collection, lock, tuple space or function`,
-      "Export them by their names, or as one record by default. It must use the same copy of Weft as this command"
+      "Export them by their names, or as one object by default. It must use the same copy of Weft as this command"
     )
   }
   const { layer = Layer.empty } = exports

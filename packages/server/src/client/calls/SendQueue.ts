@@ -189,7 +189,7 @@ export class SendQueue {
     if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
     if (pipeline.mutations?.delete(call) && this.unsent.size > 0) this.wake()
     // A success takes the earlier calls that wait for data out of the pipeline (`hasPassed`). Mutations are exempt: the
-    // store has a record of those that wait, so they keep their place.
+    // store knows those that wait, so they keep their place.
     const passes = outcome === "succeeded" && pipeline.mutations === undefined
     // `passes` is tested last on purpose: `previousOf` must run in any case, because it unlinks the calls that have
     // ended.

@@ -27,7 +27,7 @@ import { type Call, connect, type Connected, type Options, type Sent } from "./c
 import type { Resume } from "./resume.ts"
 import { Signatures } from "./Signatures.ts"
 
-/** What a client knows of one operation. A *member* is a collection, function or other entry of the server's record. */
+/** What a client knows of one operation. A *member* is a collection, function or other entry of the server's API. */
 export interface Route {
   readonly mode: Mode
   readonly isUpkeep: boolean
@@ -37,7 +37,7 @@ export interface Route {
   readonly store: string | undefined
   /** Identifies the member. It is the same for all of its operations, and names the pipeline of their writes. */
   readonly member: string
-  /** The name of its member in the record. */
+  /** The name of its member in the API. */
   readonly tag: string
   readonly signature: (() => Signature) | undefined
 }
@@ -179,10 +179,10 @@ export const make = Effect.fnUntraced(function* (
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)
 
-/** The error for an operation that the record of the client's Layer lacks, such as a read of a newer index. */
+/** The error for an operation that the API of the client's Layer lacks, such as a read of a newer index. */
 const notInLayer = (tag: string): StoreError =>
   invalidInput(
-    `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
+    `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same API as the remote handles`
   )
 
 const formatIssue = SchemaIssue.makeFormatterDefault()

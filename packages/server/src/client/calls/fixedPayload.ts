@@ -10,9 +10,9 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import type { Json } from "effect/Schema"
 import { copyOf } from "./copyOf.ts"
 
-const mark = Symbol.for("@weft/encodedPayload")
+const brand = Symbol.for("@weft/encodedPayload")
 
-export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[mark] === true
+export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[brand] === true
 
 /** Returns a payload for the call `tag` that later changes of the given one don't reach. Idempotent. */
 export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, payload: unknown): unknown => {
@@ -23,7 +23,7 @@ export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, 
     const encoded = encode(payload)
     // The JSON shares the parts that needed no encoding. A Schema with effects runs later, in the caller's fiber.
     return Exit.isExit(encoded) && Exit.isSuccess(encoded)
-      ? { [mark]: true, json: copyOf(encoded.value) }
+      ? { [brand]: true, json: copyOf(encoded.value) }
       : copyOf(payload)
   } catch {
     // The call encodes it again, and reports the error.

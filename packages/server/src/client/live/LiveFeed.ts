@@ -23,7 +23,7 @@ import {
   liveTag,
   maxHoldMillis,
   type Opening,
-  valueMark
+  valuePrefix
 } from "../../protocol/live/liveFrames.ts"
 import { textHash } from "../../protocol/live/textHash.ts"
 import { randomName } from "../calls/CallIds.ts"
@@ -35,7 +35,7 @@ import { type SentMutation, SentMutations } from "./SentMutations.ts"
  * Returns what a query shows after a new result. After a deploy, the query may no longer fit the server, and fail with
  * `Outdated`. That must not blank the page, so the query keeps its last result, marked as not current.
  */
-const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valueMark): Shown => {
+const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valuePrefix): Shown => {
   if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
   const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
   return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, misfit: exit }
@@ -46,7 +46,7 @@ const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: b
  * result, because the error may say that the user has lost the right to it.
  */
 const isOfApplication = (text: string): boolean =>
-  !text.startsWith(valueMark) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
+  !text.startsWith(valuePrefix) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
 export interface Entry {
   id: number

@@ -16,7 +16,7 @@ import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
 import type { Client } from "../calls/calls.ts"
 import type { Headers } from "../calls/connection.ts"
 import { notAnswered } from "../calls/retry.ts"
-import { belongsTo, ofOtherConnection, type RecordIdentity } from "../records.ts"
+import { belongsTo, ofOtherConnection, type ApiIdentity } from "../apiIdentity.ts"
 import type { Servers } from "../Servers.ts"
 import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
 import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
@@ -38,17 +38,17 @@ const tooManyMutations = (max: number): StoreError =>
     { limit: "maxPendingMutations", max }
   )
 
-/** Returns the failure of a query that the connection of `record` never sends. */
-const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, record: RecordIdentity) =>
-  belongsTo(request, record) ? request.refusal : Exit.fail(ofOtherConnection(request.tag))
+/** Returns the failure of a query that the connection of `api` never sends. */
+const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, api: ApiIdentity) =>
+  belongsTo(request, api) ? request.refusal : Exit.fail(ofOtherConnection(request.tag))
 
 const snapshotOf = (
-  record: RecordIdentity,
+  api: ApiIdentity,
   results: ReadonlyMap<string, Shown>,
   connection: Snapshot["connection"]
 ): Snapshot => {
   const exitOf = <A, E>(query: LiveQuery<A, E>, mayBeOld: boolean) => {
-    const refusal = refusalOf(query, record)
+    const refusal = refusalOf(query, api)
     const shown = results.get(query.key)
     // The cast is safe, because a query with the same key has decoded this result.
     return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
@@ -63,7 +63,7 @@ const snapshotOf = (
 const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
-  private readonly record: RecordIdentity
+  private readonly api: ApiIdentity
   private readonly client: Client
   private readonly servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
@@ -79,18 +79,18 @@ export class LiveQueries implements LiveClient {
   private interruption: ReturnType<Servers["interruption"]>
 
   constructor(
-    record: RecordIdentity,
+    api: ApiIdentity,
     client: Client,
     servers: Servers,
     isOneServer: boolean,
     maxPendingMutations: number
   ) {
     this.maxPendingMutations = maxPendingMutations
-    this.record = record
+    this.api = api
     this.client = client
     this.servers = servers
     this.isOneServer = isOneServer
-    this.latestSnapshot = snapshotOf(record, new Map(), servers.isConnected() ? "connected" : "connecting")
+    this.latestSnapshot = snapshotOf(api, new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.onConnection)
     servers.onDisconnect.add(this.onConnection)
     servers.onStoreNotice.add(this.showConnection)
@@ -109,7 +109,7 @@ export class LiveQueries implements LiveClient {
   readonly snapshot = (): Snapshot => this.latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
-    if (this.isClosed || refusalOf(query, this.record) !== undefined) return () => {}
+    if (this.isClosed || refusalOf(query, this.api) !== undefined) return () => {}
     return this.feedOf(query["~request"].store).subscribe(query)
   }
 
@@ -149,7 +149,7 @@ export class LiveQueries implements LiveClient {
     let last: unknown
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
       // A query that no longer fits the server (`misfit`) keeps its old result in the snapshot, marked as not current.
-      // A stream has no such mark, so it fails instead. The cast is safe, because this query has decoded the failure.
+      // A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the failure.
       const misfit = this.feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
       const exit = misfit ?? this.latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
@@ -277,7 +277,7 @@ export class LiveQueries implements LiveClient {
     const results = new Map<string, Shown>()
     for (const feed of this.feeds.values()) feed.addResults(results, this.results)
     this.results = results
-    const snapshot = (this.latestSnapshot = snapshotOf(this.record, results, this.connection()))
+    const snapshot = (this.latestSnapshot = snapshotOf(this.api, results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
     // A listener may cause another `publish`, which tells all listeners of a newer snapshot. The remaining ones must

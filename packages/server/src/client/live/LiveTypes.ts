@@ -5,7 +5,7 @@
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { RecordIdentity } from "../records.ts"
+import type { ApiIdentity } from "../apiIdentity.ts"
 
 /** A query with its payload, as `remote.leaders.with({ limit: 10 })` makes it. */
 export interface LiveQuery<out A, out E> {
@@ -15,7 +15,7 @@ export interface LiveQuery<out A, out E> {
     /** The key of its store. */
     readonly store: string
     readonly tag: string
-    readonly record: RecordIdentity
+    readonly api: ApiIdentity
     /** JSON. */
     readonly payload: string
     /** Set if the payload does not fit its Schema. The query is then never sent. */
@@ -25,10 +25,10 @@ export interface LiveQuery<out A, out E> {
   }
 }
 
-/** A query whose connection is chosen, so that its record no longer matters. */
+/** A query whose connection is chosen, so that its API no longer matters. */
 export interface FedQuery {
   readonly key: string
-  readonly "~request": Omit<LiveQuery<unknown, unknown>["~request"], "record">
+  readonly "~request": Omit<LiveQuery<unknown, unknown>["~request"], "api">
 }
 
 /** The result of a query, and whether it holds at the version of the snapshot. */

@@ -3,13 +3,13 @@
  *
  * A page shows an optimistic update for each mutation until the results have the real change. If it dropped the update
  * too early, the edit would flicker. If it dropped it too late, it would show the change twice. The store records how
- * far the page's mutations have come (`Progress`). So while mutations are in flight, the page follows that record as
+ * far the page's mutations have come (`Progress`). So while mutations are in flight, the page follows that progress as
  * one more live query, which has the same version as all other results.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { Order } from "../../protocol/calls/callOrder.ts"
-import { valueMark } from "../../protocol/live/liveFrames.ts"
+import { valuePrefix } from "../../protocol/live/liveFrames.ts"
 import { includes, type Progress, progressTag } from "../../protocol/live/mutations.ts"
 import type { Fork } from "../background.ts"
 import type { FedQuery, Shown } from "./LiveTypes.ts"
@@ -30,7 +30,7 @@ interface Feed {
 }
 
 const decode = (text: string) =>
-  text.startsWith(valueMark) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
+  text.startsWith(valuePrefix) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
 
 export class SentMutations<Call> {
   /** The key of the live query that follows the `Progress`. */
@@ -92,7 +92,7 @@ export class SentMutations<Call> {
     }
     this.uncertain.clear()
     const progress = shown.exit.value as Progress // see `add`
-    // `last` is 0 if the store has no record. Then either no mutation has reached it yet, or the record has expired.
+    // `last` is 0 if the store has no `Progress`. Then either no mutation has reached it yet, or it has expired.
     const hasEnded = ({ isExpired, number }: SentMutation) =>
       progress.last === 0 ? isExpired() : includes(progress, number)
     return [...this.sent].flatMap(([call, mutation]) => (hasEnded(mutation) ? call : []))

@@ -2,7 +2,7 @@
  * Makes the client's handles of the coordination tools: mutexes, semaphores, locks with modes, latches, barriers and
  * elections. `coordinationTable.ts` has the calls that they make, and `RemoteHold.ts` what all locks share.
  *
- * A member of a record is one tool, such as `Coordination.mutex("nightly")`, or `Coordination.make()`, whose client
+ * A member of an API is one tool, such as `Coordination.mutex("nightly")`, or `Coordination.make()`, whose client
  * makes tools of any name.
  */
 import * as Effect from "effect/Effect"

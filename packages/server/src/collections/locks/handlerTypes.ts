@@ -73,7 +73,7 @@ export interface SynchronizerHandlers {
 export interface Locks {
   readonly tree: (description: TreeDescription) => TreeHandlers
   readonly tools: (description: CoordinationDescription) => LockHandlers & SynchronizerHandlers
-  readonly release: (kind: ClientLocks.RecordKind, id: CallId) => Handled<void>
+  readonly release: (kind: ClientLocks.RequestKind, id: CallId) => Handled<void>
 }
 
 export interface Sessions {

@@ -1,6 +1,6 @@
 /** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
 import * as Schema from "effect/Schema"
-import { Name, RecordKind, sessionsTag } from "../../protocol/calls/sessionHeaders.ts"
+import { Name, RequestKind, sessionsTag } from "../../protocol/calls/sessionHeaders.ts"
 import { Identified } from "../../protocol/store/storeIdentity.ts"
 import { omittable } from "../../protocol/Wire.ts"
 import { type Member, rpc, type ServerCall } from "../Kind.ts"
@@ -41,7 +41,7 @@ const sessionTable = () => ({
 
 /** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
 export const releaseCall = () =>
-  rpc("read", { kind: RecordKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
+  rpc("read", { kind: RequestKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
 
 type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
 

@@ -16,11 +16,11 @@ export const Name = Schema.String.check(Schema.isPattern(/^[\w-]{1,64}$/))
 export const RequestStamp = Schema.String.check(Schema.isPattern(/^[\0-\xff]{11}$/))
 
 /** What a request waits for. */
-export const RecordKind = Schema.Literals(["lock", "modes", "barrier"])
+export const RequestKind = Schema.Literals(["lock", "modes", "barrier"])
 
 /** `store` is the key of a store's service, such as `@weft/Store/default`. */
 const Session = Schema.Struct({ store: Schema.String, session: Name })
-const Fence = Schema.Struct({ ...Session.fields, kind: RecordKind, stamp: RequestStamp })
+const Fence = Schema.Struct({ ...Session.fields, kind: RequestKind, stamp: RequestStamp })
 
 export type SessionName = typeof Session.Type
 export type FenceName = typeof Fence.Type
@@ -33,7 +33,7 @@ export const defaultStoreKey = "@weft/Store/default"
 
 /**
  * The name under which a server offers the calls that open, renew and close the sessions in a store. It stands beside
- * the names in the application's record, and equals none of them.
+ * the names in the application's API, and equals none of them.
  */
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 

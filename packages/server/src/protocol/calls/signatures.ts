@@ -10,9 +10,9 @@ import { schemaMismatch } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
 /**
- * The name under which a server offers the call that compares the digests of signatures. No name in a record equals it.
+ * The name under which a server offers the call that compares the digests of signatures. No name in an API equals it.
  */
-export const signaturesTag = "signatures of the record"
+export const signaturesTag = "signatures of the API"
 
 /**
  * A call has the text of its signature in this header, until the client knows that its server accepts the signature.

@@ -101,7 +101,7 @@ export const introduceOver = (
 const plainRpc = (): StoreError.Reason =>
   new StoreError.Denied({
     message:
-      "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the record by StoreServer.layerRoute or layerMount, or connect by Collections.layerRemote"
+      "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the API by StoreServer.layerRoute or layerMount, or connect by Collections.layerRemote"
   })
 
 const bytesOf = (text: string) => new TextEncoder().encode(text)

@@ -1,6 +1,6 @@
 /**
  * Sends and receives *pushes*: parts of a stream that the client does not acknowledge. Live queries use them.
- * `effect/rpc` waits for an acknowledgement after each part. With 1,000 subscribers of one live query, reading these
+ * `effect/rpc` waits for an acknowledgement after each chunk. With 1,000 subscribers of one live query, reading these
  * and passing each frame through its layers took most of the server's time.
  *
  * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The others go the usual way. Their
@@ -23,14 +23,14 @@ const maxPushedLength = Math.floor(maxChunkBytes / 3)
 type RequestId = ResponseChunkEncoded["requestId"]
 
 /**
- * Returns a function that pushes a part, which must be JSON. If that returns `false`, the stream must send the part itself.
- * `sendNow` returns `false` if the line would have to wait.
+ * Returns a function that pushes a chunk, which must be JSON. If that returns `false`, the stream must send the chunk
+ * itself. `sendNow` returns `false` if the line would have to wait.
  */
 export const pusher = (requestId: RequestId, sendNow: (line: string) => boolean) => {
   const start = `{"_tag":"Push","requestId":${JSON.stringify(requestId)},"values":[`
   let [count, length] = [0, 0]
-  return (part: unknown): boolean => {
-    const line = `${start}${JSON.stringify(part)}]}\n`
+  return (chunk: unknown): boolean => {
+    const line = `${start}${JSON.stringify(chunk)}]}\n`
     length += line.length
     if (++count <= maxPushes && length <= maxPushedLength && sendNow(line)) return true
     count = length = 0
@@ -40,7 +40,7 @@ export const pusher = (requestId: RequestId, sendNow: (line: string) => boolean)
 
 type Protocol = RpcClient.Protocol["Service"]
 
-/** Gives each push to the client as an ordinary part, and drops its acknowledgement. */
+/** Gives each push to the client as an ordinary chunk, and drops its acknowledgement. */
 export const receivingPushes = (protocol: Protocol): Protocol => {
   // For each stream, how many acknowledgements the client is about to send for pushes. These are dropped.
   const unwanted = new Map<RequestId, number>()

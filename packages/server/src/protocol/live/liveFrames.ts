@@ -5,7 +5,7 @@
 import * as Schema from "effect/Schema"
 import { Name } from "../calls/sessionHeaders.ts"
 
-/** The name under which a server offers the calls for the live queries of a store. No name in a record equals it. */
+/** The name under which a server offers the calls for the live queries of a store. No name in an API equals it. */
 export const liveTag = (store: string): string => `live queries of ${store}`
 
 /** Live queries that a client may have in one store. */
@@ -19,7 +19,7 @@ const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).chec
 /** The client numbers its queries, and its calls that write. */
 const Numbers = listOf(Schema.Int)
 
-/** `tag` is the name of the query in the record, and `payload` is JSON. */
+/** `tag` is the name of the query in the API, and `payload` is JSON. */
 const Wanted = Schema.Struct({
   id: Schema.Int,
   tag: Schema.String,
@@ -65,12 +65,12 @@ export type Patch = ReadonlyArray<number | string>
 
 /**
  * The id of a query, then 1 if its result holds at the frame's version or else 0, then the patch of the result's text.
- * Without a patch, the text stays. The text is `valueMark` or `errorMark`, and then JSON.
+ * Without a patch, the text stays. The text is `valuePrefix` or `errorPrefix`, and then JSON.
  */
 export type Update = ReadonlyArray<number | string>
 
-export const valueMark = "v"
-export const errorMark = "e"
+export const valuePrefix = "v"
+export const errorPrefix = "e"
 
 /** A frame is a tuple without field names, because these would be most of the frame for a small change. */
 export const Frame = Schema.Tuple([

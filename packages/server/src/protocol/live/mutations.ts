@@ -24,7 +24,7 @@ export interface Progress {
 export const includes = ({ last, waiting }: Progress, number: number): boolean =>
   number <= last && !waiting.includes(number)
 
-/** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No name in a record equals this one. */
+/** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No name in an API equals this one. */
 export const progressTag = (store: string): string => `mutations of ${store}`
 
 export const isProgressTag = (tag: string): boolean => tag.startsWith(progressTag(""))

@@ -87,7 +87,7 @@ export type Workflow = typeof Workflow.Type
 export const RowAction = Literals(["retry", "remove"])
 export type RowAction = typeof RowAction.Type
 
-/** A part of a collection that can be looked at: the entries of a map, or the dead letters of a queue. */
+/** One tab of a collection, such as the entries of a map, or the dead letters of a queue. */
 export const Section = Struct({
   name: Text,
   /** `undefined` if counting would have to read everything. */
@@ -100,9 +100,11 @@ export type Section = typeof Section.Type
 export const Collection = Struct({
   name: Text,
   kind: Text,
-  parts: List(Section),
+  sections: List(Section),
   problem: optional(Text),
-  /** Set if only the name and the kind were read, so that `parts` is empty. `Admin.collections` returns the parts. */
+  /**
+   * Set if only the name and the kind were read, so that `sections` is empty. `Admin.collections` returns the sections.
+   */
   isOnlyName: optional(Flag)
 })
 export type Collection = typeof Collection.Type
@@ -305,7 +307,7 @@ export type ExecutionAction = typeof ExecutionAction.Type
 
 /** A row of a table. Times are ISO 8601 strings, and long values are cut. */
 export const Row = Struct({
-  /** Identifies the row in its part. */
+  /** Identifies the row in its section. */
   id: Text,
   /** The columns of the row itself, such as `key`. */
   cells: Schema.Record(Text, Json),

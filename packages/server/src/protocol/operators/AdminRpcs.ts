@@ -129,7 +129,7 @@ export class AdminRpcs extends RpcGroup.make(
   /** Returns the number of executions that were resumed. Leaves those that need the name of a step. */
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
-  /** The sizes and parts of at most `pageRows` collections. Leaves out those that the caller may not read. */
+  /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */
   call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Answers.Collection)),
   /**
    * One step of a search in the keys, indexes and values of a map. A step reads at most about 1,000 entries, so a caller
@@ -137,14 +137,14 @@ export class AdminRpcs extends RpcGroup.make(
    */
   call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Answers.SearchStep),
   /**
-   * A page of rows of one part of a collection, such as its dead letters. The entries of a map are sorted by `by`, or
-   * by their keys. `search` keeps those whose key or index key begins with it.
+   * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
+   * or by their keys. `search` keeps those whose key or index key begins with it.
    */
   call(
     "Admin.rows",
     {
       collection,
-      part: Schema.String,
+      section: Schema.String,
       cursor,
       search: Schema.optional(Schema.String),
       by: Schema.optional(Answers.By),
@@ -154,7 +154,7 @@ export class AdminRpcs extends RpcGroup.make(
     Answers.Rows
   ),
   /** Returns whether there was such a row. */
-  call("Admin.change", { collection, part: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
+  call("Admin.change", { collection, section: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
   call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Answers.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not fit its Schema, if it has a

@@ -70,9 +70,9 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
 const takenFrom = (member: string): string => `${JSON.stringify(member)} `
 
 /**
- * Requeues what a call has taken from a member, and marks the call as given up. If the call has not arrived yet, that
- * mark makes it do nothing when it does. Creating a new entry for the mark needs the right. Without it, this fails with
- * `Denied`, because the call could still arrive and run after the user has got the right back. Idempotent.
+ * Requeues what a call has taken from a member, and marks the call as given up. So a call that arrives later does
+ * nothing. Creating a new entry for that needs the right. Without it, this fails with `Denied`, because the call could
+ * still arrive and run after the user has got the right back. Idempotent.
  */
 export const requeue = (
   { name, store }: { readonly name: string; readonly store: StoreKey<any> },

@@ -17,7 +17,7 @@ import { reportDenial } from "../../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
-import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
+import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
@@ -143,16 +143,16 @@ export const guards = (limits: WorkLimits): Guards => {
     },
     stream: (name, target, handler) => (payload, call) => {
       const opened = Effect.map(currentCaller, (caller) => {
-        const parts = Stream.suspend(() =>
+        const elements = Stream.suspend(() =>
           handler(payload, call, (run) => (target === undefined ? run : permittedStream(caller, target, run)))
         )
         const work = workload.stream(
           workOf(name, "wait", caller.user, payload, call),
-          caller._tag === "Administrator" ? parts : Stream.tapError(parts, reportError)
+          caller._tag === "Administrator" ? elements : Stream.tapError(elements, reportError)
         )
         return isOfReader(caller, target) ? Stream.provideService(work, IsYielding, true) : work
       })
-      return streamWithoutDefects(name, partsWhenRead(Stream.unwrap(opened)))
+      return streamWithoutDefects(name, chunksWhenRead(Stream.unwrap(opened)))
     }
   }
 }

@@ -79,25 +79,25 @@ export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): s
 
 /**
  * An entry may be too long for one value, because it has the items of a take twice: as the result, and for a requeue.
- * It is then split into parts, and each part but the last ends with this mark. A whole text never ends with it, because
- * neither JSON nor base64url does.
+ * It is then split into chunks, and each chunk but the last ends with this suffix. A whole text never ends with it,
+ * because neither JSON nor base64url does.
  */
 const more = "+"
 
-/** The key of one part of an entry. It can't be the key of another entry, because the digests in these have no dot. */
-const keyOf = (entry: string, part: number): string => (part === 0 ? entry : `${entry}.${part}`)
+/** The key of one chunk of an entry. It can't be the key of another entry, because the digests in these have no dot. */
+const keyOf = (entry: string, chunk: number): string => (chunk === 0 ? entry : `${entry}.${chunk}`)
 
-/** Splits a string into parts of about `length`, but never within a character. */
+/** Splits a string into chunks of about `length`, but never within a character. */
 const split = (text: string, length: number): ReadonlyArray<string> => {
-  const parts: Array<string> = []
+  const chunks: Array<string> = []
   let start = 0
   while (text.length - start > length) {
     const last = start + length - 1
     const end = text.codePointAt(last)! > 0xffff ? last : last + 1
-    parts.push(text.slice(start, end) + more)
+    chunks.push(text.slice(start, end) + more)
     start = end
   }
-  return [...parts, text.slice(start)]
+  return [...chunks, text.slice(start)]
 }
 
 /**
@@ -109,11 +109,11 @@ export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMill
   const calls = lastCallsOf(store)
 
   /** Returns an empty text if there is no entry. */
-  const read = (entry: string, part = 0): Effect.Effect<string, StoreError, any> =>
-    Effect.flatMap(calls.get(keyOf(entry, part)), (found) => {
+  const read = (entry: string, chunk = 0): Effect.Effect<string, StoreError, any> =>
+    Effect.flatMap(calls.get(keyOf(entry, chunk)), (found) => {
       const text = Option.getOrElse(found, () => "")
       return text.endsWith(more)
-        ? Effect.map(read(entry, part + 1), (rest) => text.slice(0, -more.length) + rest)
+        ? Effect.map(read(entry, chunk + 1), (rest) => text.slice(0, -more.length) + rest)
         : Effect.succeed(text)
     })
 
@@ -124,8 +124,8 @@ export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMill
       const [first, ...rest] = split(text, Math.ceil(capabilities.limits.valueBytes / 4) + 1)
       const written = life === "keep" ? calls.modify(entry, () => first!) : calls.set(entry, first!, life)
       if (rest.length === 0) return written
-      const parts = rest.map((part, i) => [keyOf(entry, i + 1), part] as const)
-      return Effect.andThen(written, calls.setMany(parts, life === "keep" ? usualLife : life))
+      const chunks = rest.map((chunk, i) => [keyOf(entry, i + 1), chunk] as const)
+      return Effect.andThen(written, calls.setMany(chunks, life === "keep" ? usualLife : life))
     })
 
   return {

@@ -55,7 +55,7 @@ export const intakes = () => {
 /** The bytes for one permit: about 30 small calls. */
 const permitBytes = 4096
 
-/** Cuts bytes into parts for one permit each, at the ends of lines. The parser works only when a line is complete. */
+/** Cuts bytes into chunks for one permit each, at the ends of lines. The parser works only when a line is complete. */
 function* chunksOf(bytes: Buffer): Generator<Buffer> {
   for (let start = 0; start < bytes.length;) {
     const end = bytes.indexOf("\n", start + permitBytes) + 1 || bytes.length
@@ -64,7 +64,7 @@ function* chunksOf(bytes: Buffer): Generator<Buffer> {
   }
 }
 
-/** Returns the same connection. Each part of its bytes needs a permit, which lasts until the next pull. */
+/** Returns the same connection. Each chunk of its bytes needs a permit, which lasts until the next pull. */
 export const readingWithPermits = (socket: Socket.Socket, intake: Intake): Socket.Socket =>
   Socket.make({
     reader: Effect.map(socket.reader, (reader) => {

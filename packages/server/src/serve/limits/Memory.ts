@@ -33,12 +33,14 @@ export interface Shared {
 
 /**
  * A node in the tree of memory use: the server, below it the users, below each user its addresses, and below these the
- * connections. `bytes` is the sum of a node's `parts`, in which each `Shared` thing counts only once.
+ * connections. `bytes` is the sum of a node's `children`, in which each `Shared` thing counts only once.
  */
 class Share {
   bytes = 0
-  readonly parts = new Map<string | Account, Share>()
-  /** For a connection, how many times it holds each shared thing. For other nodes, how many of their parts hold it. */
+  readonly children = new Map<string | Account, Share>()
+  /**
+   * For a connection, how many times it holds each shared thing. For other nodes, how many of their children hold it.
+   */
   private readonly held = new Map<Shared, number>()
   readonly parent: Share | undefined
   private readonly key: string | Account
@@ -46,11 +48,11 @@ class Share {
   constructor(parent?: Share, key: string | Account = "") {
     this.parent = parent
     this.key = key
-    parent?.parts.set(key, this)
+    parent?.children.set(key, this)
   }
 
-  part(key: string | Account): Share {
-    return this.parts.get(key) ?? new Share(this, key)
+  child(key: string | Account): Share {
+    return this.children.get(key) ?? new Share(this, key)
   }
 
   add(bytes: number): void {
@@ -69,19 +71,19 @@ class Share {
   }
 
   /**
-   * The connection to evict, found by descending into the largest part at each level. Of equal parts it takes the
+   * The connection to evict, found by descending into the largest child at each level. Of equal children it takes the
    * newest, so that older connections survive long enough to get their responses.
    */
   get largest(): Account {
     if (typeof this.key !== "string") return this.key
-    return [...this.parts.values()].reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
+    return [...this.children.values()].reduce((most, child) => (child.bytes >= most.bytes ? child : most)).largest
   }
 
   remove(): void {
     for (const [thing, times] of this.held) this.hold(thing, -times)
     this.add(-this.bytes)
-    this.parent?.parts.delete(this.key)
-    if (this.parent?.parts.size === 0) this.parent.remove()
+    this.parent?.children.delete(this.key)
+    if (this.parent?.children.size === 0) this.parent.remove()
   }
 }
 
@@ -122,7 +124,7 @@ export class Account {
   constructor(memory: Memory, address: string, onEviction: (why: string) => void) {
     this.memory = memory
     this.onEviction = onEviction
-    this.share = memory.total.part(unauthenticated).part(address).part(this)
+    this.share = memory.total.child(unauthenticated).child(address).child(this)
   }
 
   get isClosed(): boolean {
@@ -145,8 +147,8 @@ export class Account {
     if (this.share === undefined) return
     const { bytes } = this.share
     this.share.remove()
-    const ofUser = this.memory.total.part(user ?? "")
-    this.share = ofUser.part(address).part(this)
+    const ofUser = this.memory.total.child(user ?? "")
+    this.share = ofUser.child(address).child(this)
     this.share.add(bytes)
   }
 

@@ -84,8 +84,8 @@ export const answerWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: bo
     })
   })
 
-const whenRead = (part?: unknown) => Effect.flatMap(UntilRead, (untilRead) => untilRead(part) ?? Effect.void)
+const whenRead = (chunk?: unknown) => Effect.flatMap(UntilRead, (untilRead) => untilRead(chunk) ?? Effect.void)
 
-/** Begins a stream, and sends each of its parts, when the client has room. */
-export const partsWhenRead = <A, E, R>(parts: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
-  Stream.unwrap(Effect.as(whenRead(), Stream.flattenArray(Stream.tap(Stream.chunks(parts), whenRead))))
+/** Begins a stream, and sends each of its chunks, when the client has room. */
+export const chunksWhenRead = <A, E, R>(stream: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
+  Stream.unwrap(Effect.as(whenRead(), Stream.flattenArray(Stream.tap(Stream.chunks(stream), whenRead))))

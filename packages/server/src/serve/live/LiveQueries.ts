@@ -1,6 +1,6 @@
 /**
  * Keeps the live queries of a server. It opens a `Subscriber` for each stream of a client, and lets subscribers with
- * the same query and payload share one `SharedQuery`. `collectionHandlers.ts` makes one instance for a record.
+ * the same query and payload share one `SharedQuery`. `collectionHandlers.ts` makes one instance for an API.
  * docs/internals/LIVE.md has the design.
  */
 import * as Context from "effect/Context"

@@ -1,6 +1,6 @@
 /**
  * Keeps the result of a live query as text, and computes its *patch*: the difference from an earlier result, which is
- * all that a client gets. The text is a *mark*, which tells a value from an error, and then JSON. It is cut into
+ * all that a client gets. The text is a status prefix, for a value or an error, and then JSON. It is cut into
  * *pieces* where the items of its lists and the fields of its objects end. So a list travels as a difference wherever
  * it is in the result, and a client needs only to join strings.
  */
@@ -88,15 +88,15 @@ export class ResultText {
    */
   private patches: Map<number, WeakRef<Patch>> | undefined
 
-  constructor(mark: string, json: unknown, items?: Items) {
-    const pieces = (this.pieces = [mark])
+  constructor(statusPrefix: string, json: unknown, items?: Items) {
+    const pieces = (this.pieces = [statusPrefix])
     split(json, pieces, items?.texts)
     this.values = items !== undefined && pieces.length === pieceOfItem(items.values.length) ? items.values : []
     let length = 0
     for (const piece of pieces) this.starts.push((length += piece.length))
   }
 
-  get mark(): string {
+  get statusPrefix(): string {
     return this.pieces[0]!
   }
 
@@ -171,8 +171,8 @@ export class ResultText {
 }
 
 /**
- * Returns the index of the piece that has an item of a list. The pieces are the mark, `[`, item 0, `,`, item 1, and so
- * on.
+ * Returns the index of the piece that has an item of a list. The pieces are the prefix, `[`, item 0, `,`, item 1, and
+ * so on.
  */
 const pieceOfItem = (index: number): number => 2 + 2 * index
 

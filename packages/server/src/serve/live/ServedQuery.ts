@@ -1,4 +1,4 @@
-/** A query of the record, as the server of live queries sees it: it decodes payloads, and encodes results. */
+/** A query of the API, as the server of live queries sees it: it decodes payloads, and encodes results. */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -14,7 +14,7 @@ import * as Tx from "@weft/domain/Tx"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
 import type { QueryBody } from "../../collections/Kind.ts"
 import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
-import { errorMark, valueMark } from "../../protocol/live/liveFrames.ts"
+import { errorPrefix, valuePrefix } from "../../protocol/live/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { countFailure } from "../errors/countFailure.ts"
@@ -42,7 +42,7 @@ const maxTextLength = maxFrameBytes / 2
 /** The text of an error that every query can have. */
 export const failureText: (error: unknown) => Effect.Effect<ResultText> = encoderOf(
   "error",
-  errorMark,
+  errorPrefix,
   failuresOf(undefined)
 )
 
@@ -81,8 +81,8 @@ export class ServedQuery {
     this.authorization =
       query.authorize &&
       new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, hasEndUsers)
-    this.valueText = encoderOf("result", valueMark, query.success)
-    const errorText = encoderOf("error", errorMark, failuresOf(query.error))
+    this.valueText = encoderOf("result", valuePrefix, query.success)
+    const errorText = encoderOf("error", errorPrefix, failuresOf(query.error))
     const shown = redactErrors(this.label)
     this.errorText = (error) =>
       hasEndUsers ? Effect.flatMap(shown(error), errorText) : errorText(closedAsUnavailable(error))

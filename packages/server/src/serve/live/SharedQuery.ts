@@ -28,7 +28,7 @@ import {
 import type { StoreError } from "@weft/domain/StoreError"
 import { isOutage } from "@weft/domain/internal/errors"
 import { withoutIdentity } from "../../auth/visibleCaller.ts"
-import { errorMark, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
+import { errorPrefix, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
@@ -181,7 +181,7 @@ export class SharedQuery {
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
     const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewSubscriberMillis : defaultLifetimeMillis)
-    if (result.text?.mark === errorMark || this.nowMillis() - this.endedMillis > maxAge) this.outdate(result)
+    if (result.text?.statusPrefix === errorPrefix || this.nowMillis() - this.endedMillis > maxAge) this.outdate(result)
   }
 
   /**

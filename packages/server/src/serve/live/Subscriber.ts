@@ -25,7 +25,7 @@ import {
   maxLiveQueries,
   type Opening,
   type Update,
-  valueMark,
+  valuePrefix,
   type Wanted
 } from "../../protocol/live/liveFrames.ts"
 import { isProgressTag } from "../../protocol/live/mutations.ts"
@@ -136,7 +136,7 @@ class Subscription implements Follower {
 
   /** Whether the newest result of `authorization` admits the subscriber. That result may be older than the frame. */
   isAuthorized({ results }: Agreement): boolean {
-    return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
+    return this.authorization !== undefined && results.get(this.authorization)?.text?.statusPrefix === valuePrefix
   }
 
   /**

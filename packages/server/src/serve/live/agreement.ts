@@ -66,9 +66,9 @@ export class JointRuns {
 const byKey = (a: SharedQuery, b: SharedQuery): number => (a.key < b.key ? -1 : 1)
 
 /**
- * `agree` needs at most one round for each query, plus so many. It uses them all only if the store's version goes back.
+ * `agree` needs at most one pass for each query, plus so many. It uses them all only if the store's version goes back.
  */
-const spareRounds = 8
+const sparePasses = 8
 
 /**
  * Calls `begin` for all queries, and returns their waits. Nothing is awaited before all have begun, so that their reads
@@ -108,8 +108,8 @@ export function* agree(
       millis = Math.max(millis, atMillis)
     }
   }
-  for (let round = 0; round < queries.size + spareRounds; round++) {
-    if (round < 2) {
+  for (let pass = 0; pass < queries.size + sparePasses; pass++) {
+    if (pass < 2) {
       for (const wait of waitsOf(missing, (query) => query.refresh())) yield* wait
       for (const query of missing) {
         if (query.result !== undefined) results.set(query, query.result)
@@ -125,7 +125,7 @@ export function* agree(
     moveToNewest()
     const wanted = version
     // Try twice. The first `extend` may join a request to the store that another subscriber has sent earlier, and get a
-    // version that is too old. The second one is sent after this round has begun.
+    // version that is too old. The second one is sent after this pass has begun.
     for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
       const extend = (query: SharedQuery) =>
         isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined
@@ -138,7 +138,7 @@ export function* agree(
       return { version, results, behind, isOutdated }
     }
     // The store confirms a result only for its present version, which may be beyond `wanted`. Such a result raises
-    // `version`, and would do so again in the next round, leaving the others behind each time. So its query also counts
+    // `version`, and would do so again in the next pass, leaving the others behind each time. So its query also counts
     // as missing, and runs again with them.
     missing = all.filter(
       (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)

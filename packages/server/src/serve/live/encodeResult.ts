@@ -38,11 +38,11 @@ const isImmutable = (value: unknown, depth = 0): boolean => {
 }
 
 /** `what` names the value in the message of a defect. */
-export const encoderOf = (what: string, mark: string, schema: Schema.Constraint): Encoder => {
+export const encoderOf = (what: string, statusPrefix: string, schema: Schema.Constraint): Encoder => {
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
   const whole: Encoder = (value) =>
     Effect.matchEffect(encode(value), {
-      onSuccess: (json) => Effect.succeed(new ResultText(mark, json)),
+      onSuccess: (json) => Effect.succeed(new ResultText(statusPrefix, json)),
       onFailure: ({ message }) => Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
     })
   if (!isPlainList(schema.ast)) return whole
@@ -57,7 +57,7 @@ export const encoderOf = (what: string, mark: string, schema: Schema.Constraint)
         // `0` and `-0` are the same to a search, so only objects keep their text.
         const mayKeep = (item: unknown) => typeof item === "object" && isImmutable(item)
         const values = all.map((item, i) => (texts[i] !== undefined || mayKeep(item) ? item : undefined))
-        return Effect.succeed(new ResultText(mark, json, { values, texts }))
+        return Effect.succeed(new ResultText(statusPrefix, json, { values, texts }))
       },
       // The message must name the position in the whole list.
       onFailure: () => whole(list)

@@ -18,8 +18,8 @@ import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts
 import { grantOf } from "./requestHandlers.ts"
 
 /**
- * One coordination member of the server's record. `tool` is set if the member is a single tool, and otherwise it offers
- * tools of any name. `defined` are all single tools that the record has in the same store.
+ * One coordination member of the server's API. `tool` is set if the member is a single tool, and otherwise it offers
+ * tools of any name. `defined` are all single tools that the API has in the same store.
  */
 interface Described extends CoordinationDescription {
   readonly defined: ReadonlyArray<Tool>
@@ -41,7 +41,7 @@ const callsOf =
       given.name === name && kinds.some((kind) => kind === given.kind)
     const call = Effect.suspend((): Effect.Effect<A, E | StoreError, any> => {
       if (tool !== undefined && !isOwn(tool)) {
-        const message = `The server has another tool under this member than the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same record on both sides`
+        const message = `The server has another tool under this member than the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same API on both sides`
         return Effect.fail(invalidInput(message))
       }
       try {

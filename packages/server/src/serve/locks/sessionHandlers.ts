@@ -123,7 +123,7 @@ const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<
     let lost: number | undefined
     const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
       engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
-      recordKey: ClientLocks.recordKey(sessionId(callerOf(fiber).user, session), kind, stamp),
+      actionKey: ClientLocks.actionKey(sessionId(callerOf(fiber).user, session), kind, stamp),
       isReleased: () => false,
       markLost: () => void (lost = index)
     }))

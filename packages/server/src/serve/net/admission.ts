@@ -25,7 +25,7 @@ import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
 import { Intake, intakes, readingWithPermits } from "../limits/Intake.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
-import { ConnectionSlots } from "./ConnectionSlots.ts"
+import { ConnectionPermits } from "./ConnectionPermits.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
 
@@ -64,20 +64,20 @@ export interface Options {
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
 
-/** Returns a function that gives an authenticated connection a slot until it closes, or fails if there is none. */
+/** Returns a function that gives an authenticated connection a permit until it closes, or fails if there is none. */
 const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
-  const slots = new ConnectionSlots<net.Socket>(maxConnections)
+  const permits = new ConnectionPermits<net.Socket>(maxConnections)
   return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
     if (socket.destroyed) return Effect.void
     const address = Context.get(context, Upgraded)?.address ?? ""
-    const evicted = slots.add(user, socket, address)
+    const evicted = permits.add(user, socket, address)
     if (evicted === "full") return Effect.fail(full(maxConnections))
     unauthenticated.authenticated(socket)
     Context.get(context, CurrentAccount)?.assignTo(user, address)
-    connections.updateUnsafe(slots.size, context)
+    connections.updateUnsafe(permits.size, context)
     socket.once("close", () => {
-      slots.remove(user, socket)
-      connections.updateUnsafe(slots.size, context)
+      permits.remove(user, socket)
+      connections.updateUnsafe(permits.size, context)
     })
     if (evicted === undefined) return Effect.void
     evicted.connection.destroy()
@@ -112,7 +112,7 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
  */
 const noticeMillis = 0.75 * timeoutsOf().failoverMillis
 
-/** Returns a function that does the handshake of a connection, and gives it a slot. */
+/** Returns a function that does the handshake of a connection, and gives it a permit. */
 const admitter = (options: Options) => {
   const { handshakeMillis, identify, maxRequestBytes, state, unauthenticated } = options
   const enter = entrance(options)

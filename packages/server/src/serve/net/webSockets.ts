@@ -106,7 +106,7 @@ export interface MessageStream extends Duplex {
 const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
   const stream: MessageStream = new CountedStream(account, {
     allowHalfOpen: false,
-    // The mark is high, so that responses are written here at once. A call that waited for room would keep both its
+    // The limit is high, so that responses are written here at once. A call that waited for room would keep both its
     // result and its JSON in the heap, in addition to these bytes.
     writableHighWaterMark: maxUnreadBytes,
     read: () => webSocket.resume(),

@@ -41,14 +41,14 @@ export class Router {
   /** The context of the handlers' Layer, with its scope. */
   private readonly context: Context.Context<Scope.Scope>
   private readonly partitions = new Map<Member, Partition<unknown>>()
-  /** The first such function of the record decides where the mutations of pages run. */
+  /** The first such function of the API decides where the mutations of pages run. */
   private readonly byUser: ByUser | undefined
 
-  /** Takes the options from the handles of `record`. A `Member` lacks them, because browsers load the code that makes it. */
-  constructor(record: Readonly<Record<string, unknown>>, members: Plan["members"], context: Router["context"]) {
+  /** Takes the options from `collections`. A `Member` lacks them, because browsers load the code that makes it. */
+  constructor(collections: Readonly<Record<string, unknown>>, members: Plan["members"], context: Router["context"]) {
     this.context = context
     for (const [tag, member] of members) {
-      const partition = (record[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]
+      const partition = (collections[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]
         ?.partition
       if (partition === undefined) continue
       this.partitions.set(member, partition)

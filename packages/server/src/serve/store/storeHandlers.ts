@@ -30,7 +30,7 @@ import { StoreRpcs } from "../../protocol/store/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../../protocol/store/wellFormed.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec, updateCodec } from "../../protocol/store/wireValues.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
-import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
+import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import { ChunkPace } from "../limits/ChunkPace.ts"
 import * as HeldResponses from "./HeldResponses.ts"
 import { layerForwarding } from "./layerForwarding.ts"
@@ -94,7 +94,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
             Effect.zipWith(ChunkPace, (whole, { chunksOf }) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
             Stream.map((chunk) => readCodec.encode(chunk)),
-            partsWhenRead
+            chunksWhenRead
           )
         ),
       "Store.commit": ({ requests: sent, cache }, call) => {
@@ -158,7 +158,7 @@ const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] =
 
 const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest, check: StoreCheck) => {
   const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
-  return Stream.map(inMessages(partsWhenRead(changes)), (change) => {
+  return Stream.map(inMessages(chunksWhenRead(changes)), (change) => {
     check.note(change._tag === "Gap" ? change.to : change.version)
     return changeCodec.encode(change)
   })

@@ -88,10 +88,10 @@ const missedChecksOf = (
   const untilAnswered: Effect.Effect<void> = Effect.flatMap(isAnswered, (yes) =>
     yes ? Effect.void : Effect.delay(untilAnswered, checkMillis)
   )
-  const round = Effect.map(Effect.raceFirst(untilAnswered, count), () => void (missedChecks = 0))
-  const unlessIdle = Effect.suspend(() => (isIdle() ? Effect.void : Effect.ignoreCause(round)))
-  const rounds = Effect.forever(Effect.delay(unlessIdle, silenceMillis / 2))
-  return Effect.as(Effect.forkScoped(rounds), () => missedChecks)
+  const tick = Effect.map(Effect.raceFirst(untilAnswered, count), () => void (missedChecks = 0))
+  const unlessIdle = Effect.suspend(() => (isIdle() ? Effect.void : Effect.ignoreCause(tick)))
+  const ticks = Effect.forever(Effect.delay(unlessIdle, silenceMillis / 2))
+  return Effect.as(Effect.forkScoped(ticks), () => missedChecks)
 }
 
 const lostStore = (isRaft: boolean, millis: number): StoreError => {

@@ -20,12 +20,12 @@ export const withPositions = <A, E>(
   elementAt: (version: number) => A
 ): Stream.Stream<A, E, any> =>
   Stream.callback<readonly [A, ...Array<A>], E, any>(
-    Effect.fnUntraced(function* (parts) {
+    Effect.fnUntraced(function* (elements) {
       const isDue = progressPace((yield* store).capabilities, yield* Clock.Clock, from)
-      const onPosition = (version: number) => (isDue(version) ? Queue.offer(parts, [elementAt(version)]) : Effect.void)
-      yield* Stream.runForEachArray(changes, (part) => Queue.offer(parts, part)).pipe(
+      const onPosition = (version: number) => (isDue(version) ? Queue.offer(elements, [elementAt(version)]) : Effect.void)
+      yield* Stream.runForEachArray(changes, (chunk) => Queue.offer(elements, chunk)).pipe(
         Effect.provideService(OnPosition, onPosition),
-        Queue.into(parts)
+        Queue.into(elements)
       )
     }),
     { bufferSize: 1 }

@@ -15,7 +15,7 @@ import * as StoreServer from "../../../src/StoreServer.ts"
 import { Cluster } from "../simulation/Cluster.ts"
 import { Network } from "../simulation/Network.ts"
 import { World } from "../simulation/World.ts"
-import { apply, Conditions, journal, login, records, tasks } from "./board.ts"
+import { apply, Conditions, journal, login, servedApis, tasks } from "./board.ts"
 import { check, unsettled } from "./check.ts"
 import { faults, ofServers, type Stage } from "./faults.ts"
 import { Ledger } from "./Ledger.ts"
@@ -56,7 +56,7 @@ class History implements Stage {
     this.releases.set(server, release)
     this.ledger.releases.add(release)
     this.world.trace(`${server} starts with the ${release} release`)
-    const served = StoreServer.layerWith<typeof records.old>(records[release], { login })
+    const served = StoreServer.layerWith<typeof servedApis.old>(servedApis[release], { login })
     this.cluster.launch(server, Layer.provide(served, [Store.layer(), Layer.succeed(Conditions, this.conditions)]))
   }
 

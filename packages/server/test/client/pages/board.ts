@@ -89,7 +89,7 @@ const editsOf = Effect.fnUntraced(function* (team: string) {
 const oldPayload = { op, team, id, rank }
 const oldRow = { key: Schema.String, text: Schema.String }
 
-const recordOf = (payload: typeof oldPayload, row: typeof oldRow, isNew: boolean) => {
+const apiOf = (payload: typeof oldPayload, row: typeof oldRow, isNew: boolean) => {
   const widen = (rows: ReadonlyArray<Model.Row>) => (isNew ? rows.map((each) => ({ ...each, color: "green" })) : rows)
   // The old release checks the membership within each query, so only the new one shares runs.
   const guarded = isNew ? { authorize } : {}
@@ -156,9 +156,9 @@ const functionOf = (name: Model.FunctionName, payload: typeof oldPayload) =>
 const newPayload = { ...oldPayload, isPrivate: Schema.optionalKey(Schema.Boolean) }
 const newRow = { ...oldRow, color: Schema.optionalKey(Schema.String) }
 
-export const records = {
-  old: recordOf(oldPayload, oldRow, false),
-  new: { ...recordOf(newPayload, newRow, true), pin: functionOf("pin", newPayload) }
+export const servedApis = {
+  old: apiOf(oldPayload, oldRow, false),
+  new: { ...apiOf(newPayload, newRow, true), pin: functionOf("pin", newPayload) }
 }
 
-export const apis = { old: Api.of(records.old), new: Api.of(records.new) }
+export const apis = { old: Api.of(servedApis.old), new: Api.of(servedApis.new) }

@@ -13,7 +13,7 @@ import { runOperation } from "@weft/domain/test/internal/ModelStore"
 import { compile } from "../../../src/core/Template.ts"
 import type { BuildProgress, Found, Taken } from "../../../src/internal/SpaceTypes.ts"
 import { takesPrefix } from "../../../src/internal/SpaceKeys.ts"
-import { makeRecord } from "../../../src/internal/TakerTickets.ts"
+import { ticketContent } from "../../../src/internal/TakerTickets.ts"
 import {
   type Action,
   type Client,
@@ -78,7 +78,7 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
           tx,
           { id: under.sid, existsKey: existsKey(under.sid) },
           template,
-          makeRecord(under.sid, under.nonce, template.fields)
+          ticketContent(under.sid, under.nonce, template.fields)
         )
     }
     case "open":

@@ -199,10 +199,10 @@ export class QueueAllotments {
     const base = this.base
     const cells = this.cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
-      const slot = session.nextSlot()
+      const actionName = session.uniqueName()
       const allotment: MoveBack = {
         kind: "moveBack",
-        from: cells.allotted + encodePart(session.id) + slot,
+        from: cells.allotted + encodePart(session.id) + actionName,
         to: cells.items
       }
       // The first commit. It gets nothing while a delayed item is due, because that item must come first.
@@ -211,13 +211,13 @@ export class QueueAllotments {
       // action without a session, and run it.
       const move = base.operation(`${label}.allot`, (tx) => {
         if (cells.isAnyDue(tx)) return false
-        Sessions.addCleanup(tx, session, slot, allotment)
+        Sessions.addCleanup(tx, session, actionName, allotment)
         tx.take(allotment.to, max, allotment.from)
         return true
       })
       const end = (tx: TxView): void => {
         moveBack(tx, allotment)
-        Sessions.dropCleanup(tx, session, slot)
+        Sessions.dropCleanup(tx, session, actionName)
       }
       const collect = base.operation(label, (tx) => {
         const range = { start: allotment.from, end: prefixEnd(allotment.from) }

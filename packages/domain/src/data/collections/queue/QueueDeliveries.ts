@@ -24,7 +24,7 @@ import { UnreadableItems } from "./UnreadableItems.ts"
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
   readonly delivery: Delivery<A>
-  /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its slot in the session. */
+  /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its name in the session. */
   readonly cleanup: RequeueItem
   readonly cleanupKey: Key
 }
@@ -74,7 +74,7 @@ const startDelivery = <A>(
   const stamp = cells.stampOf(item.key)
   const deliveries = deliveriesOf(item.value) + 1
   const cleanup = cells.cleanupFor(item.key, deliveries)
-  const cleanupKey = session.nextSlot()
+  const cleanupKey = session.uniqueName()
   tx.delete(item.key)
   tx.add(cells.taken, 1)
   tx.set(cleanup.inFlight, withDeliveries(item.value, deliveries))
@@ -90,7 +90,7 @@ const startDelivery = <A>(
   }
 }
 
-/** Returns the item that a session has in flight under a slot. */
+/** Returns the item in flight that a session's cleanup action of this name requeues. */
 export const inFlightAt = <A>(
   { base, cells }: Queue<A>,
   tx: TxView,

@@ -406,7 +406,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       provider: Deliveries.itemProviderOf(this, this.#allotments),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
-      heldAt: (tx, slot, session) => Deliveries.inFlightAt(this, tx, slot, session),
+      heldAt: (tx, actionName, session) => Deliveries.inFlightAt(this, tx, actionName, session),
       end: this.#endDelivery,
       onEnd: (tx, _, exit) => {
         const tally = reporterOf(tx)?.tally("handler", this.name)

@@ -568,7 +568,7 @@ class Impl<A> implements DTopic<A, any> {
 
   /** Records a read and the age of its message, so that reports can tell how far a subscription is usually behind. */
   #countRead(tx: TxView, subscription: string, { tag }: Stamp): void {
-    const tally = reporterOf(tx)?.part("take", this.name, subscription)
+    const tally = reporterOf(tx)?.breakdown("take", this.name, subscription)
     tally?.call()
     if (tag !== undefined) tally?.waited(tx.nowMillis() - millisOfTag(tag))
   }

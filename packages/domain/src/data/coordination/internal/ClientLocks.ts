@@ -2,8 +2,6 @@
  * Takes, changes and releases locks for the client of a server, under the client's session (`ClientSessions.ts`). All
  * state is in the store, and each function is idempotent for its request id. So any server can continue what another
  * one has begun.
- *
- * A *record* is the cleanup action of one request in its session. Its key ends with the request's stamp.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -13,12 +11,12 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import * as Version from "../../../core/commits/Version.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { stampBytes } from "../../../core/keys/KeyCodec.ts"
-import { barrierRecordPrefix, modesRecordPrefix } from "../../../core/locks/CoordinationCells.ts"
+import { barrierActionPrefix, modesActionPrefix } from "../../../core/locks/CoordinationCells.ts"
 import * as Cells from "../../../core/locks/LockCells.ts"
 import * as Rules from "../../../core/locks/LockRules.ts"
 import { cleanupOf, type Unlock } from "../../../core/sessions/SessionCells.ts"
 import { HeldLock } from "../../locks/internal/HeldLock.ts"
-import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import type { HeldRequest } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import * as lockOps from "../../locks/internal/lockOps.ts"
 import * as Lock from "../../locks/LockTree.ts"
@@ -35,13 +33,12 @@ import * as modeOps from "./modeOps.ts"
 
 type Failure = Lock.LockError | StoreError
 
-/** The kinds of records that a request can have in its session. */
-export type RecordKind = "lock" | "modes" | "barrier"
+export type RequestKind = "lock" | "modes" | "barrier"
 
-const recordPrefixes = { lock: Cells.recordPrefix, modes: modesRecordPrefix, barrier: barrierRecordPrefix }
+const actionPrefixes = { lock: Cells.actionPrefix, modes: modesActionPrefix, barrier: barrierActionPrefix }
 
-/** Returns the key of the record that transactions under a lock read. */
-export const recordKey = (sid: string, kind: RecordKind, stamp: Key): Key => recordPrefixes[kind](sid) + stamp
+/** Returns the key of the cleanup action that transactions under a lock read. */
+export const actionKey = (sid: string, kind: RequestKind, stamp: Key): Key => actionPrefixes[kind](sid) + stamp
 
 /** Returns whether the store has begun a new epoch since a request was made. */
 export const isOutdated = (engine: Engine, stamp: Key): boolean =>
@@ -55,7 +52,7 @@ export interface Grant {
 /** Returns the grant of the innermost lock. */
 export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) => {
   // A server takes only locks in a store.
-  const { stamp, token } = holding.at(-1) as HeldRecord<unknown>
+  const { stamp, token } = holding.at(-1) as HeldRequest<unknown>
   return { stamp, token }
 })
 
@@ -96,32 +93,32 @@ const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string,
   const session = yield* ClientSessions.current(store)
   const { engine } = Context.getUnsafe(yield* Effect.context(), store)
   const target = { tree, prefix: Cells.treePrefix(tree), store, engine }
-  const { value: records, version } = yield* versioned(store, `lock.${tree}.held`, (tx) => {
-    const keys = stamps.map((stamp) => recordKey(session.id, "lock", stamp))
+  const { value: actions, version } = yield* versioned(store, `lock.${tree}.held`, (tx) => {
+    const keys = stamps.map((stamp) => actionKey(session.id, "lock", stamp))
     tx.prefetch(keys, [])
-    return keys.map((key) => recordIn(tx, target.prefix, key))
+    return keys.map((key) => actionIn(tx, target.prefix, key))
   })
-  return records.flatMap((record, i) => {
-    const held = record && new HeldLock(target, session, stamps[i]!, record)
+  return actions.flatMap((action, i) => {
+    const held = action && new HeldLock(target, session, stamps[i]!, action)
     return held?.recordGrant(version) ? [held] : []
   })
 })
 
 /**
- * Returns the record of a lock in this tree. The key comes from a client, so it may also be the record of a lock in
+ * Returns the cleanup action of a lock in this tree. The key comes from a client, so it may also be that of a lock in
  * another tree, or that of an upgrade request. The result is then `undefined`.
  */
-const recordIn = (tx: TxView, tree: Key, key: Key): Unlock | undefined => {
+const actionIn = (tx: TxView, tree: Key, key: Key): Unlock | undefined => {
   const value = tx.get(key)
-  // The records of tree locks have this kind.
-  const record = value && (cleanupOf(value) as Unlock)
-  return record?.tree === tree && record.upgrades === undefined ? record : undefined
+  // The cleanup actions of tree locks have this kind.
+  const action = value && (cleanupOf(value) as Unlock)
+  return action?.tree === tree && action.upgrades === undefined ? action : undefined
 }
 
 /** Ends a request, whether it holds, waits, or has not come yet. */
 export const release = <Id>(
   store: StoreKey<Id>,
-  kind: RecordKind,
+  kind: RequestKind,
   id: RequestId
 ): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(ClientSessions.current(store), (session) => {
@@ -133,11 +130,11 @@ export const release = <Id>(
     )
   })
 
-const end = (tx: TxView, session: Sessions.Session, kind: RecordKind, id: RequestId): void => {
+const end = (tx: TxView, session: Sessions.Session, kind: RequestKind, id: RequestId): void => {
   const stamp = ClientRequests.end(tx, session, id)
   if (stamp === undefined) return
-  if (kind === "lock") lockOps.release(tx, recordKey(session.id, kind, stamp))
-  else modeOps.release(tx, recordKey(session.id, kind, stamp))
+  if (kind === "lock") lockOps.release(tx, actionKey(session.id, kind, stamp))
+  else modeOps.release(tx, actionKey(session.id, kind, stamp))
 }
 
 /** A change of a held lock in a tree. */
@@ -172,8 +169,8 @@ export const upgrade = <Id>(
         )
   )
   const others = { id: client.id, holding: client.holding.filter((other) => other !== stamp) }
-  // Another server may have completed the upgrade meanwhile. The upgrade's own record is then gone, which looks like a
-  // lost lock. The second attempt finds out whether the lock is still there.
+  // Another server may have completed the upgrade meanwhile. The upgrade's own cleanup action is then gone, which looks
+  // like a lost lock. The second attempt finds out whether the lock is still there.
   return request(
     store,
     tree,
@@ -194,15 +191,15 @@ export const downgrade = <Id>(
 ): Effect.Effect<void, Failure, Id> =>
   Effect.flatMap(ClientSessions.current(store), (session) => {
     const nodes = nodesOf(claims)
-    const key = recordKey(session.id, "lock", stamp)
+    const key = actionKey(session.id, "lock", stamp)
     const reduce = Operation.make(store, `lock.${tree}.downgrade`, (tx) => {
       if (abandoned !== undefined) end(tx, session, "lock", abandoned)
-      const record = recordIn(tx, Cells.treePrefix(tree), key)
-      if (record === undefined) return false
+      const action = actionIn(tx, Cells.treePrefix(tree), key)
+      if (action === undefined) return false
       // This request was applied before, and the client has sent it again. Applying it twice could undo a later
       // upgrade.
       if (ClientRequests.find(tx, session, id) !== undefined) return true
-      const uncovered = Rules.uncovered(record.nodes, nodes).at(-1)
+      const uncovered = Rules.uncovered(action.nodes, nodes).at(-1)
       if (uncovered !== undefined) throw lockErrors.notCovered(labelOf(tree), uncovered.node)
       ClientRequests.end(tx, session, id)
       return lockOps.downgrade(tx, key, nodes)

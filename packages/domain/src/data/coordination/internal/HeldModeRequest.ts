@@ -2,17 +2,17 @@
  * A request for a semaphore or for a lock with custom modes, which this process holds in a store, or waits for.
  * `StoreModeLock.ts` queues the request and then makes this object, which waits for the grant and releases it.
  *
- * The *record* of a request is its cleanup action in the session. The *nonce* is a name that the process gives the
- * request, by which it finds the record if the stamp is unknown.
+ * The *nonce* is a name that the process gives the request, by which it finds the cleanup action if the stamp is
+ * unknown.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { modesRecordPrefix } from "../../../core/locks/CoordinationCells.ts"
+import { modesActionPrefix } from "../../../core/locks/CoordinationCells.ts"
 import { versionOf } from "../../../core/locks/LockCells.ts"
 import type { Demand } from "../../../core/locks/TicketsAhead.ts"
 import { typeId } from "../../../core/typeId.ts"
-import { HeldRecord, type HeldRecordOptions } from "../../locks/internal/HeldRecord.ts"
+import { HeldRequest, type HeldRequestOptions } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
 import type { LockError } from "../../locks/LockTree.ts"
@@ -25,18 +25,18 @@ import * as modeOps from "./modeOps.ts"
 
 type Failure = LockError | StoreError
 
-interface Options<Id> extends HeldRecordOptions<Id> {
+interface Options<Id> extends HeldRequestOptions<Id> {
   readonly queue: modeOps.LockQueue
   readonly nonce: string
 }
 
-export abstract class HeldModeRequest<Id> extends HeldRecord<Id> {
+export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
   static readonly is = typeId(this, "HeldModeRequest")
   readonly queue: modeOps.LockQueue
   private readonly nonce: string
 
   constructor(held: Options<Id>) {
-    super(held, modesRecordPrefix(held.session.id))
+    super(held, modesActionPrefix(held.session.id))
     this.queue = held.queue
     this.nonce = held.nonce
   }
@@ -44,12 +44,12 @@ export abstract class HeldModeRequest<Id> extends HeldRecord<Id> {
   /** Waits until the request is granted. Waiters count towards `maxWaiters`. */
   abstract awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id>
 
-  protected deleteRecord(tx: TxView): void {
-    const { nonce, queue, recordKey, stamp } = this
-    // The record is still as the request wrote it, because no commit rewrites it. So the release assumes that value
-    // instead of reading it, and the commit checks the assumption.
-    if (!this.isLost) assume(tx, recordKey, { value: modeOps.recordValue(queue, nonce), version: versionOf(stamp) })
-    modeOps.release(tx, recordKey)
+  protected deleteCells(tx: TxView): void {
+    const { nonce, queue, actionKey, stamp } = this
+    // The cleanup action is still as the request wrote it, because no commit rewrites it. So the release assumes that
+    // value instead of reading it, and the commit checks the assumption.
+    if (!this.isLost) assume(tx, actionKey, { value: modeOps.actionValue(queue, nonce), version: versionOf(stamp) })
+    modeOps.release(tx, actionKey)
   }
 
   /** Fails if this wait would never end. */
@@ -92,7 +92,7 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
   }
 
   private readAhead(tx: TxView) {
-    const ahead = modeOps.ticketsAhead(tx, this.queue.prefix, this.recordKey, this.demand)
+    const ahead = modeOps.ticketsAhead(tx, this.queue.prefix, this.actionKey, this.demand)
     this.onLook(ahead?.tickets.size === 0)
     return ahead
   }
@@ -134,9 +134,9 @@ export class HeldCustomMode<Id> extends HeldModeRequest<Id> {
    * return "wait" but waits for the holders to change.
    */
   private tryGrant(waits: boolean): Effect.Effect<"granted" | "wait" | { readonly behind: Key }, Failure, Id> {
-    const { queue, recordKey, store, label } = this
+    const { queue, actionKey, store, label } = this
     const tryOnce = versioned(store, `${label}.grant`, (tx) => {
-      const found = modeOps.grant(tx, queue, recordKey, this.grantsFollowers)
+      const found = modeOps.grant(tx, queue, actionKey, this.grantsFollowers)
       if (found === "wait" && waits) throw retry
       return found
     })
@@ -148,13 +148,13 @@ export class HeldCustomMode<Id> extends HeldModeRequest<Id> {
   }
 
   private waitBehind(found: "wait" | { readonly behind: Key }): Effect.Effect<void, Failure, Id> {
-    const { queue, recordKey, store, label } = this
+    const { queue, actionKey, store, label } = this
     const next = Effect.flatMap(this.tryGrant(true), (result) =>
       result === "granted" ? Effect.void : this.waitBehind(result)
     )
     if (found === "wait") return next
     const waitUntilGone = Operation.make(store, `${label}.wait`, (tx) => {
-      if (tx.get(recordKey) !== undefined && modeOps.waits(tx, queue, found.behind)) throw retry
+      if (tx.get(actionKey) !== undefined && modeOps.waits(tx, queue, found.behind)) throw retry
     })
     return Effect.andThen(waitUntilGone, next)
   }

@@ -17,7 +17,7 @@ import { lockName } from "../../../core/reports/Stats.ts"
 import { countedLock } from "../../locks/internal/countedLock.ts"
 import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
 import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
-import { heldIfGranted } from "../../locks/internal/HeldRecord.ts"
+import { heldIfGranted } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
 import {
@@ -219,9 +219,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
         return ask(requester, { mode, weight, owner: named, since, holding })
       },
       (tx, { nonce, session, stamp }) => {
-        const records = Cells.modesRecordPrefix(session.id)
-        if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
-        else modeOps.release(tx, records + stamp)
+        const actionPrefix = Cells.modesActionPrefix(session.id)
+        if (stamp === undefined) modeOps.releaseByNonce(tx, actionPrefix, nonce)
+        else modeOps.release(tx, actionPrefix + stamp)
       }
     )
   }

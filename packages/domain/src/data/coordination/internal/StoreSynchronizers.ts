@@ -17,7 +17,7 @@ import { stampOf } from "../../../core/locks/LockCells.ts"
 import { type Remove, type Ticket, cleanupValue } from "../../../core/sessions/SessionCells.ts"
 import { remind } from "../../expiry/reminders.ts"
 import type { Restore } from "../../locks/internal/heldLocks.ts"
-import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import type { HeldRequest } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import {
   type Appended,
@@ -122,9 +122,9 @@ export class StoreBarrier<Id> implements Barrier<Id> {
           })
         },
         (tx, { nonce, session, stamp }) => {
-          const records = Cells.barrierRecordPrefix(session.id)
-          if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
-          else modeOps.release(tx, records + stamp)
+          const actionPrefix = Cells.barrierActionPrefix(session.id)
+          if (stamp === undefined) modeOps.releaseByNonce(tx, actionPrefix, nonce)
+          else modeOps.release(tx, actionPrefix + stamp)
         }
       )
     this.await = Effect.andThen(onlyOutside(`${label}.await`), Effect.uninterruptibleMask(arrive))
@@ -142,7 +142,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
     const append = (prefix: Key, value: Cells.ArrivalValue | Cells.ReleaseValue): Appended => {
       const index = tx.nextIndex()
       const cleanup: Ticket = { kind: "ticket", prefix, nonce }
-      tx.append(Cells.barrierRecordPrefix(session.id), index, "", cleanupValue(cleanup))
+      tx.append(Cells.barrierActionPrefix(session.id), index, "", cleanupValue(cleanup))
       tx.append(prefix, index, "", Cells.toValue(value))
       return { index, isGranted: false }
     }
@@ -160,7 +160,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       tx.set(passed, Cells.toValue({ generation, index }))
       // The party's cleanup action now deletes its release cell, in case the party dies before it has read that cell.
       const cleanup: Remove = { kind: "remove", keys: [passed], nonce: theirs }
-      tx.set(Cells.barrierRecordPrefix(sid) + stamp, cleanupValue(cleanup))
+      tx.set(Cells.barrierActionPrefix(sid) + stamp, cleanupValue(cleanup))
     }
     const passage = { generation, index: this.parties - 1 }
     // A client of a server may lose the response, and ask again. So its passage is stored like those of the others.
@@ -173,13 +173,13 @@ export class StoreBarrier<Id> implements Barrier<Id> {
    */
   private awaitRelease(tx: TxView, { client, session }: Requester, stamp: Key): Passage | undefined {
     const key = Cells.releasePrefix(this.prefix) + stamp
-    tx.prefetch([key, Cells.barrierRecordPrefix(session.id) + stamp], [])
+    tx.prefetch([key, Cells.barrierActionPrefix(session.id) + stamp], [])
     const value = tx.get(key)
     if (value === undefined) {
       if (tx.get(Cells.arrivalPrefix(this.prefix) + stamp) === undefined) return undefined
       throw retry
     }
-    if (client === undefined) modeOps.release(tx, Cells.barrierRecordPrefix(session.id) + stamp)
+    if (client === undefined) modeOps.release(tx, Cells.barrierActionPrefix(session.id) + stamp)
     return Cells.fromValue<Cells.ReleaseValue>(value)
   }
 }
@@ -222,7 +222,7 @@ export class StoreElection<Id> implements Election<Id> {
       let electedIn: Sessions.Session | undefined
       const elected = Effect.withFiber((inside): Effect.Effect<A, E | Failure, R | Id> => {
         // The lock of the election is the innermost lock of this caller.
-        const held = Context.get(inside.context, Lock.Holding).at(-1) as HeldRecord<Id>
+        const held = Context.get(inside.context, Lock.Holding).at(-1) as HeldRequest<Id>
         electedIn = held.session
         const leader = options.owner ?? ownerOf(held.session, fiber)
         const key = Cells.termKey(this.name)
@@ -230,14 +230,14 @@ export class StoreElection<Id> implements Election<Id> {
           const value = tx.get(key)
           const before = value && Cells.fromValue<Cells.TermValue>(value)
           // A client of a server may ask again after a lost response. It then gets the term that it has already begun.
-          if (before?.record === held.recordKey) return { number: before.number, leader, token: before.token }
+          if (before?.actionKey === held.actionKey) return { number: before.number, leader, token: before.token }
           const { firstToken } = held.session
           // `firstToken` is the offset of this session's fencing tokens (`TokenRules.ts`). It changes in a new epoch,
           // for example. The store may then have lost terms after the stored one, and counting on could repeat a
           // number. No term's number is above its token, so the new token is a safe number.
           const number = before?.firstToken === firstToken ? before.number + 1 : held.token
           const term: Term = { number, leader, token: held.token }
-          tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey, atMillis: tx.nowMillis() }))
+          tx.set(key, Cells.toValue({ ...term, firstToken, actionKey: held.actionKey, atMillis: tx.nowMillis() }))
           if (before === undefined) remind(tx, this.store, key, tx.nowMillis() + Cells.keepUnusedMillis)
           return term
         })
@@ -259,7 +259,7 @@ export class StoreElection<Id> implements Election<Id> {
   private currentTerm(tx: TxView): Term | undefined {
     const value = tx.get(Cells.termKey(this.name))
     if (value === undefined) return undefined
-    const { leader, number, record, token } = Cells.fromValue<Cells.TermValue>(value)
-    return tx.get(record) === undefined ? undefined : { number, leader, token }
+    const { actionKey, leader, number, token } = Cells.fromValue<Cells.TermValue>(value)
+    return tx.get(actionKey) === undefined ? undefined : { number, leader, token }
   }
 }

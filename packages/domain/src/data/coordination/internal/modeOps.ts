@@ -2,8 +2,8 @@
  * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is
  * one step of a transaction.
  *
- * A request has two cells with the same stamp: its *position* in the queue of the lock, and its *record*, the cleanup
- * action in its session. The record has a *nonce*, by which a process finds a request whose stamp it never learned.
+ * A request has two cells with the same stamp: its *position* in the queue of the lock, and a cleanup action in its
+ * session. The action has a *nonce*, by which a process finds a request whose stamp it never learned.
  * `StoreModeLock.ts` and `HeldModeRequest.ts` run these steps.
  */
 import { memoize } from "effect/Function"
@@ -105,8 +105,8 @@ export const listAll = (tx: TxView): ReadonlyArray<StoredRequest & Pick<NamedSta
  */
 export const frontOf = ({ prefix }: LockQueue): Range => ({ start: prefix, end: prefixEnd(prefix), limit: 1 })
 
-/** The value of a request's record. */
-export const recordValue = ({ prefix }: LockQueue, nonce: string) => cleanupValue({ kind: "ticket", prefix, nonce })
+/** The value of a request's cleanup action. */
+export const actionValue = ({ prefix }: LockQueue, nonce: string) => cleanupValue({ kind: "ticket", prefix, nonce })
 
 const isCompatible = (
   { modes, label }: LockQueue,
@@ -120,7 +120,7 @@ const isCompatible = (
   }
 }
 
-/** Writes a record and its position in the queue with one stamp. Returns the index of the stamp. */
+/** Writes a request's cleanup action and its position with one stamp. Returns the index of the stamp. */
 const append = (
   tx: TxView,
   queue: LockQueue,
@@ -130,7 +130,7 @@ const append = (
   isGranted: boolean
 ): number => {
   const index = tx.nextIndex()
-  tx.append(Cells.modesRecordPrefix(sid), index, "", recordValue(queue, nonce))
+  tx.append(Cells.modesActionPrefix(sid), index, "", actionValue(queue, nonce))
   const { holding, mode, owner, since, weight } = fields
   // The grant of a semaphore is never stored. It follows from the requests ahead (`withGrants`).
   const granted = isGranted && queue.permits === undefined
@@ -154,13 +154,13 @@ export const requestPermits = (
   isOpen(tx, session) ? { index: append(tx, queue, session.id, nonce, fields, isEmpty), isGranted: isEmpty } : undefined
 
 /**
- * Returns the earlier requests for a semaphore, or `undefined` if the record is gone. Costs one trip, or more if many
- * of them fit into the permits together.
+ * Returns the earlier requests for a semaphore, or `undefined` if the cleanup action is gone. Costs one trip, or more
+ * if many of them fit into the permits together.
  */
-export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand): TicketsAhead | undefined => {
-  const range = { start: queue, end: queue + stampOf(recordKey), limit: firstLimit(own), reverse: true }
-  tx.prefetch([recordKey], [range])
-  if (tx.get(recordKey) === undefined) return undefined
+export const ticketsAhead = (tx: TxView, queue: Key, actionKey: Key, own: Demand): TicketsAhead | undefined => {
+  const range = { start: queue, end: queue + stampOf(actionKey), limit: firstLimit(own), reverse: true }
+  tx.prefetch([actionKey], [range])
+  if (tx.get(actionKey) === undefined) return undefined
   const read = (limit: number): TicketsAhead => {
     const tickets = tx.range({ ...range, limit }).map(({ key, value }) => [key, storedDemandOf(value)] as const)
     const ahead = TicketsAhead.of(own, [tickets], limit)
@@ -212,12 +212,12 @@ export const requestIfFree = (
 export const grant = (
   tx: TxView,
   queue: LockQueue,
-  recordKey: Key,
+  actionKey: Key,
   withFollowers: boolean
 ): "granted" | "gone" | "wait" | { readonly behind: Key } => {
-  const stamp = stampOf(recordKey)
+  const stamp = stampOf(actionKey)
   const own = readRequest(tx, queue, queue.prefix + stamp)
-  if (own === undefined || tx.get(recordKey) === undefined) return "gone"
+  if (own === undefined || tx.get(actionKey) === undefined) return "gone"
   if (own.granted) return "granted"
   const [last] = tx.range({ start: queue.prefix, end: queue.prefix + stamp, limit: 1, reverse: true })
   if (last !== undefined && !checkDefinition(queue, Cells.fromValue(last.value)).granted) return { behind: last.key }
@@ -276,19 +276,19 @@ export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): Retur
   )
 
 /**
- * Deletes the record of a request and its position in the queue, if they exist. Barriers use this, too. For a party
- * that the barrier has let through, it deletes the record and the party's release cell.
+ * Deletes the cleanup action of a request and its position in the queue, if they exist. Barriers use this, too. For a
+ * party that the barrier has let through, it deletes the action and the party's release cell.
  */
-export const release = (tx: TxView, recordKey: Key): void => {
-  const record = tx.get(recordKey)
-  if (record === undefined) return
-  const cleanup = cleanupOf(record) as Ticket | Remove
-  tx.delete(recordKey)
+export const release = (tx: TxView, actionKey: Key): void => {
+  const action = tx.get(actionKey)
+  if (action === undefined) return
+  const cleanup = cleanupOf(action) as Ticket | Remove
+  tx.delete(actionKey)
   if (cleanup.kind === "remove") for (const key of cleanup.keys) tx.delete(key)
-  else tx.delete(cleanup.prefix + stampOf(recordKey))
+  else tx.delete(cleanup.prefix + stampOf(actionKey))
 }
 
-/** Removes a request whose stamp is unknown. `prefix` is that of the session's records. */
+/** Removes a request whose stamp is unknown. `prefix` is that of the session's cleanup actions. */
 export const releaseByNonce = (tx: TxView, prefix: Key, nonce: string): void => {
   for (const { key, value } of tx.range({ start: prefix, end: prefixEnd(prefix) })) {
     if ((cleanupOf(value) as Ticket | Remove).nonce === nonce) release(tx, key)

@@ -3,9 +3,9 @@
  * this object, which waits for the grant, extends or reduces the lock, and releases it. Numbers in brackets are steps
  * of the algorithm in docs/internals/LOCKS.md.
  *
- * The *record* of a request is its cleanup action in the session. Its *nodes* are its paths and all their ancestors. It
- * has a ticket at each node, in a *mode* such as shared or exclusive. An upgrade first queues a second request for the
- * stronger modes, its *reservation*, and then merges that into the lock.
+ * The *nodes* of a request are its paths and all their ancestors. It has a ticket at each node, in a *mode* such as
+ * shared or exclusive. An upgrade first queues a second request for the stronger modes, its *reservation*, and then
+ * merges that into the lock.
  */
 import * as Effect from "effect/Effect"
 import { asPatient } from "../../../backend/Outages.ts"
@@ -27,7 +27,7 @@ import * as Operation from "../../../stm/run/Operation.ts"
 import { versioned } from "../../../stm/run/withVersion.ts"
 import type * as Lock from "../LockTree.ts"
 import { heldLocksOf } from "./heldLocks.ts"
-import { HeldRecord } from "./HeldRecord.ts"
+import { HeldRequest } from "./HeldRequest.ts"
 import { cycleThrough } from "./lockCycles.ts"
 import { alreadyHeld, deadlock, namedNodes, notCovered } from "./lockErrors.ts"
 import * as lockOps from "./lockOps.ts"
@@ -41,11 +41,11 @@ export interface LockTarget<Id> {
   readonly engine: Engine
 }
 
-export class HeldLock<Id> extends HeldRecord<Id> {
+export class HeldLock<Id> extends HeldRequest<Id> {
   static readonly is = typeId(this, "HeldLock")
   readonly target: LockTarget<Id>
   nodes: ReadonlyArray<NodeMode>
-  /** The record as the request has written it. */
+  /** The cleanup action as the request has written it. */
   private readonly requested: Unlock
   /** The name of the latest upgrade, which is unique in the session. */
   private latestUpgrade = ""
@@ -54,7 +54,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     const label = `lock tree "${target.tree}"`
     super(
       { label, store: target.store, engine: target.engine, session, stamp, owner: cleanup.owner },
-      Cells.recordPrefix(session.id)
+      Cells.actionPrefix(session.id)
     )
     this.target = target
     this.requested = cleanup
@@ -76,13 +76,13 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 
   private readAhead(tx: TxView) {
-    return lockOps.ticketsAhead(tx, this.recordKey, this.target.prefix, this.nodes)
+    return lockOps.ticketsAhead(tx, this.actionKey, this.target.prefix, this.nodes)
   }
 
   /** [18, 19] Fails if this wait would never end. */
-  failOnDeadlock(recordKey: Key = this.recordKey): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+  failOnDeadlock(actionKey: Key = this.actionKey): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { store, tree } = this.target
-    const check = Operation.make(store, `lock.${tree}.cycle`, (tx) => cycleThrough(tx, recordKey, this.session.id))
+    const check = Operation.make(store, `lock.${tree}.cycle`, (tx) => cycleThrough(tx, actionKey, this.session.id))
     return Effect.flatMap(check, (cycle) => {
       if (cycle === undefined) return Effect.void
       const owners = cycle.map(({ cleanup }) => cleanup.owner)
@@ -91,13 +91,13 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 
   /** Releases the lock. [12] */
-  protected deleteRecord(tx: TxView): void {
-    const { recordKey, requested, stamp } = this
-    // Only an upgrade or a downgrade rewrites the record. Without these, it is as the request has written it, at the
-    // version in its stamp. So it is assumed instead of read.
+  protected deleteCells(tx: TxView): void {
+    const { actionKey, requested, stamp } = this
+    // Only an upgrade or a downgrade rewrites the cleanup action. Without these, it is as the request has written it,
+    // at the version in its stamp. So it is assumed instead of read.
     if (this.nodes === requested.nodes && !this.isLost)
-      assume(tx, recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
-    lockOps.release(tx, recordKey)
+      assume(tx, actionKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
+    lockOps.release(tx, actionKey)
   }
 
   /** Gives up a part of the lock. [13] */
@@ -109,7 +109,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     // The smaller lock is recorded before the commit. If the response is lost, the downgrade may have taken effect, and
     // a later upgrade must not assume that more is held.
     this.nodes = nodes
-    const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.recordKey, nodes))
+    const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.actionKey, nodes))
     const reduced = Effect.tapError(outsideLocks(run), ({ reason }) =>
       Effect.sync(() => {
         // Nothing was written, so the caller still relies on the whole lock.
@@ -128,7 +128,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       const conflict = ownConflict(others, this.target.prefix, changed)
       if (conflict !== undefined) return Effect.fail(conflict)
       const before = this.nodes
-      const nonce = (this.latestUpgrade = `${this.session.nextSlot()}`)
+      const nonce = (this.latestUpgrade = `${this.session.uniqueName()}`)
       const holding = [this.stamp, ...others.map(({ stamp }) => stamp)]
       const cleanup: Unlock = {
         kind: "unlock",
@@ -148,7 +148,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
         ),
         (queued): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
           if (queued === undefined) return this.failAsLost()
-          const reservationKey = Cells.recordPrefix(this.session.id) + queued.stamp
+          const reservationKey = Cells.actionPrefix(this.session.id) + queued.stamp
           return Effect.andThen(this.failOnDeadlock(reservationKey), this.applyUpgrade(reservationKey, changed))
         }
       )
@@ -156,7 +156,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
         lockOps.releaseByNonce(tx, this.session.id, nonce)
         // The failed upgrade may have taken effect, so it is taken back by a downgrade. But this cleanup may run late,
         // after another upgrade has begun that relies on the stronger tickets. Then they must stay.
-        if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.recordKey, this.nodes)
+        if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.actionKey, this.nodes)
       })
       return outsideLocks(
         Effect.onExit(asPatient(steps), (exit) => {
@@ -175,7 +175,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   ): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { store, tree } = this.target
     const run = versioned(store, `lock.${tree}.convert`, (tx) => {
-      const result = lockOps.applyUpgrade(tx, this.recordKey, reservationKey, this.nodes, changed)
+      const result = lockOps.applyUpgrade(tx, this.actionKey, reservationKey, this.nodes, changed)
       if (result === "wait") throw retry
       return result
     })

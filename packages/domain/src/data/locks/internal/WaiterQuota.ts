@@ -209,8 +209,8 @@ class WaiterQuota<Id> {
 
 /** Reserves one more block for a session if the limit allows. Returns the session's reservation. */
 const grow = (tx: TxView, queue: Key, session: Sessions.Session, max: number): number => {
-  // If the session has ended, no limit is applied. Its waiters will find their records gone, and fail with the right
-  // error.
+  // If the session has ended, no limit is applied. Its waiters will find their cleanup actions gone, and fail with the
+  // right error.
   if (!Sessions.exists(tx, session)) return Number.POSITIVE_INFINITY
   const start = Cells.queuePrefix(queue, session.id)
   const key = Cells.quotaKey(queue, session.id)
@@ -224,7 +224,7 @@ const grow = (tx: TxView, queue: Key, session: Sessions.Session, max: number): n
   )
   if (size === own) return own
   tx.set(key, fromCounter(size))
-  if (own === 0) Sessions.addCleanup(tx, session, Cells.cleanupKeyPart(queue), { kind: "remove", keys: [key] })
+  if (own === 0) Sessions.addCleanup(tx, session, Cells.actionName(queue), { kind: "remove", keys: [key] })
   return size
 }
 
@@ -235,5 +235,5 @@ const shrink = (tx: TxView, queue: Key, session: Sessions.Session, size: number)
   if (!Sessions.exists(tx, session) || tx.get(key) === undefined) return
   if (size > 0) return tx.set(key, fromCounter(size))
   tx.delete(key)
-  Sessions.dropCleanup(tx, session, Cells.cleanupKeyPart(queue))
+  Sessions.dropCleanup(tx, session, Cells.actionName(queue))
 }

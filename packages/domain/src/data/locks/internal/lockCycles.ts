@@ -5,8 +5,7 @@
  *
  * The search follows a graph of requests. A waiting request has an edge to every request that blocks it. A granted
  * request has an edge to every other request that its holder has made and is waiting for. To find these, the search
- * reads the *records* of the holder's session. Each request has such a record, which is its cleanup action, and which
- * lists the locks that its caller holds.
+ * reads the cleanup actions of the holder's session. The action of each request lists the locks that its caller holds.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
@@ -19,13 +18,13 @@ import { latestBlocker, conflictingTicketRanges, type StoredRequest, requestsIn 
 /**
  * Returns a cycle of waits that starts at this request, or `undefined`. Only the youngest request of a cycle must fail.
  * So a cycle that contains a younger request than this one is left for that request to find. For each request that the
- * search reaches, it reads the conflicting tickets, and the records of that request's session.
+ * search reaches, it reads the conflicting tickets, and the cleanup actions of that request's session.
  */
-export const cycleThrough = (tx: TxView, recordKey: Key, sid: string): ReadonlyArray<StoredRequest> | undefined => {
-  const record = tx.get(recordKey)
-  if (record === undefined) return undefined
-  const stamp = Cells.stampOf(recordKey)
-  const start: StoredRequest = { sid, stamp, recordKey, cleanup: cleanupOf(record) as Unlock }
+export const cycleThrough = (tx: TxView, actionKey: Key, sid: string): ReadonlyArray<StoredRequest> | undefined => {
+  const action = tx.get(actionKey)
+  if (action === undefined) return undefined
+  const stamp = Cells.stampOf(actionKey)
+  const start: StoredRequest = { sid, stamp, actionKey, cleanup: cleanupOf(action) as Unlock }
   const graph = new WaitGraph(tx, start)
   return Rules.cycleThrough(start, (request) => graph.waitsFor(request))
 }
@@ -45,7 +44,7 @@ class WaitGraph {
   constructor(tx: TxView, start: StoredRequest) {
     this.tx = tx
     this.start = start
-    this.known.set(start.recordKey, start)
+    this.known.set(start.actionKey, start)
   }
 
   /**
@@ -53,7 +52,7 @@ class WaitGraph {
    */
   waitsFor(request: StoredRequest): ReadonlyArray<StoredRequest> {
     const ranges = this.unlistedRanges(request)
-    this.tx.prefetch([], this.nested.has(request.sid) ? ranges : [...ranges, recordsOf(request.sid)])
+    this.tx.prefetch([], this.nested.has(request.sid) ? ranges : [...ranges, actionsOf(request.sid)])
     const blockers = this.blockers(request, ranges)
     // Without a wait there is no cycle.
     if (request === this.start && blockers.length === 0) return blockers
@@ -115,10 +114,10 @@ class WaitGraph {
     const known = this.nested.get(sid)
     if (known !== undefined) return known
     const byHeldStamp = new Map<Key, Array<StoredRequest>>()
-    for (const { key, value } of this.tx.range(recordsOf(sid))) {
+    for (const { key, value } of this.tx.range(actionsOf(sid))) {
       const cleanup = cleanupOf(value) as Unlock
       if (cleanup.holding.length === 0) continue
-      const request = this.nodeOf({ sid, stamp: Cells.stampOf(key), recordKey: key, cleanup })
+      const request = this.nodeOf({ sid, stamp: Cells.stampOf(key), actionKey: key, cleanup })
       for (const held of cleanup.holding) {
         const found = byHeldStamp.get(held)
         if (found === undefined) byHeldStamp.set(held, [request])
@@ -130,14 +129,14 @@ class WaitGraph {
   }
 
   private nodeOf(request: StoredRequest): StoredRequest {
-    const known = this.known.get(request.recordKey)
-    if (known === undefined) this.known.set(request.recordKey, request)
+    const known = this.known.get(request.actionKey)
+    if (known === undefined) this.known.set(request.actionKey, request)
     return known ?? request
   }
 }
 
-/** Returns the range of a session's records. */
-const recordsOf = (sid: string): Range => {
-  const start = Cells.recordPrefix(sid)
+/** Returns the range of a session's cleanup actions. */
+const actionsOf = (sid: string): Range => {
+  const start = Cells.actionPrefix(sid)
   return { start, end: prefixEnd(start) }
 }

@@ -2,9 +2,9 @@
  * Requests, grants and releases locks on paths in a store. Each function is synchronous and is one step of a
  * transaction. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
  *
- * A request consists of a *record*, which is its cleanup action in the session, and of one ticket at each *node*. The
- * nodes are its paths and all their ancestors. Record and tickets have the same stamp, from the commit that wrote them.
- * An upgrade waits as a second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
+ * A request consists of a cleanup action in the session, and of one ticket at each *node*. The nodes are its paths and
+ * all their ancestors. Action and tickets have the same stamp, from the commit that wrote them. An upgrade waits as a
+ * second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
@@ -32,7 +32,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 export interface StoredRequest {
   readonly sid: string
   readonly stamp: Key
-  readonly recordKey: Key
+  readonly actionKey: Key
   readonly cleanup: Unlock
 }
 
@@ -43,14 +43,14 @@ const sidOfTicket = (value: Value): string =>
   value.codec === sidCodec ? (value.decoded as string) : decodeString(value.bytes)
 
 /**
- * [6] Writes a record and its tickets with one stamp. Returns the index of the stamp, or `undefined` if the session has
- * ended.
+ * [6] Writes a cleanup action and its tickets with one stamp. Returns the index of the stamp, or `undefined` if the
+ * session has ended.
  */
 export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number | undefined => {
   if (!isOpen(tx, session)) return undefined
   const index = tx.nextIndex()
   const value = sidValue(session.id)
-  tx.append(Cells.recordPrefix(session.id), index, "", cleanupValue(cleanup))
+  tx.append(Cells.actionPrefix(session.id), index, "", cleanupValue(cleanup))
   for (const node of cleanup.nodes) tx.append(Cells.placeOf(cleanup.tree, node).prefix, index, "", value)
   return index
 }
@@ -117,19 +117,20 @@ export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMo
 }
 
 /**
- * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its record is gone. Costs one trip.
+ * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its cleanup action is gone. Costs one
+ * trip.
  */
 export const ticketsAhead = (
   tx: TxView,
-  recordKey: Key,
+  actionKey: Key,
   tree: Key,
   nodes: ReadonlyArray<NodeMode>
 ): TicketsAhead | undefined => {
   const limit = firstLimit(exclusive)
-  const before = conflictingTicketRanges(tree, nodes, Cells.stampOf(recordKey))
+  const before = conflictingTicketRanges(tree, nodes, Cells.stampOf(actionKey))
   const ranges = before.map(({ end, start }) => ({ start, end, limit, reverse: true }))
-  tx.prefetch([recordKey], ranges)
-  if (tx.get(recordKey) === undefined) return undefined
+  tx.prefetch([actionKey], ranges)
+  if (tx.get(actionKey) === undefined) return undefined
   return TicketsAhead.of(
     exclusive,
     ranges.map((range) => tx.range(range).map(({ key }) => [key, conflicting])),
@@ -137,54 +138,54 @@ export const ticketsAhead = (
   )
 }
 
-/** [12] Deletes a record and its tickets. Returns false if they were gone. */
-export const release = (tx: TxView, recordKey: Key): boolean => {
-  const value = tx.get(recordKey)
+/** [12] Deletes a cleanup action and its tickets. Returns false if they were gone. */
+export const release = (tx: TxView, actionKey: Key): boolean => {
+  const value = tx.get(actionKey)
   if (value === undefined) return false
   const cleanup = cleanupOf(value) as Unlock
-  tx.delete(recordKey)
-  for (const key of Cells.ticketKeys(cleanup.tree, cleanup.nodes, Cells.stampOf(recordKey))) tx.delete(key)
+  tx.delete(actionKey)
+  for (const key of Cells.ticketKeys(cleanup.tree, cleanup.nodes, Cells.stampOf(actionKey))) tx.delete(key)
   return true
 }
 
 /**
  * Removes a request whose stamp is unknown, because the response to its commit was lost or interrupted. It is found by
- * its *nonce*, a unique name that the requester has put into the record.
+ * its *nonce*, a unique name that the requester has put into the cleanup action.
  */
 export const releaseByNonce = (tx: TxView, sid: string, nonce: string): void => {
-  const start = Cells.recordPrefix(sid)
+  const start = Cells.actionPrefix(sid)
   for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {
     if ((cleanupOf(value) as Unlock).nonce === nonce) release(tx, key)
   }
 }
 
 /** [13] Reduces a request to `nodes`, with its old stamp. Returns false if the request is gone. */
-export const downgrade = (tx: TxView, recordKey: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
-  const value = tx.get(recordKey)
+export const downgrade = (tx: TxView, actionKey: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
+  const value = tx.get(actionKey)
   if (value === undefined) return false
-  replaceTickets(tx, recordKey, cleanupOf(value) as Unlock, nodes)
+  replaceTickets(tx, actionKey, cleanupOf(value) as Unlock, nodes)
   return true
 }
 
-const replaceTickets = (tx: TxView, recordKey: Key, cleanup: Unlock, nodes: ReadonlyArray<NodeMode>): void => {
-  const stamp = Cells.stampOf(recordKey)
+const replaceTickets = (tx: TxView, actionKey: Key, cleanup: Unlock, nodes: ReadonlyArray<NodeMode>): void => {
+  const stamp = Cells.stampOf(actionKey)
   const wanted = new Set(Cells.ticketKeys(cleanup.tree, nodes, stamp))
   const held = new Set(Cells.ticketKeys(cleanup.tree, cleanup.nodes, stamp))
-  // Every transaction under the lock reads its record. Writing the record without need would make all of them conflict.
+  // Every transaction under the lock reads its cleanup action. Writing it without need would make all of them conflict.
   if (wanted.size === held.size && Array.from(wanted).every((key) => held.has(key))) return
-  const value = sidValue(sidOf(recordKey, prefixes.cleanup))
+  const value = sidValue(sidOf(actionKey, prefixes.cleanup))
   for (const key of held) if (!wanted.has(key)) tx.delete(key)
   for (const key of wanted) if (!held.has(key)) tx.set(key, value)
-  tx.set(recordKey, cleanupValue({ ...cleanup, nodes }))
+  tx.set(actionKey, cleanupValue({ ...cleanup, nodes }))
 }
 
-/** Returns the request of a ticket, or `undefined` if its record is already deleted. */
+/** Returns the request of a ticket, or `undefined` if its cleanup action is already deleted. */
 export const requestOf = (tx: TxView, tree: Key, ticketKey: Key, value: Value): StoredRequest | undefined => {
   const { stamp } = Cells.ticketOf(ticketKey, tree)
   const sid = sidOfTicket(value)
-  const recordKey = Cells.recordPrefix(sid) + stamp
-  const record = tx.get(recordKey)
-  return record === undefined ? undefined : { sid, stamp, recordKey, cleanup: cleanupOf(record) as Unlock }
+  const actionKey = Cells.actionPrefix(sid) + stamp
+  const action = tx.get(actionKey)
+  return action === undefined ? undefined : { sid, stamp, actionKey, cleanup: cleanupOf(action) as Unlock }
 }
 
 /** Returns the ranges of tickets that conflict with nodes: all of them, or those before a stamp. */
@@ -201,29 +202,29 @@ export const conflictingTicketRanges = (
   )
 
 /**
- * Whether this process may read the record of a ticket. Behind a server, a user's process can't read the records of
+ * Whether this process may read the cleanup action of a ticket. Behind a server, a user's process can't read those of
  * other users.
  */
 const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
 
 /**
  * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one
- * per range for the records.
+ * per range for the cleanup actions.
  */
 export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>): Generator<StoredRequest | undefined> {
   tx.prefetch([], ranges)
   for (const range of ranges) {
     const tickets = tx.range(range).filter(({ value }) => isReadable(tx, value))
     tx.prefetch(
-      tickets.map(({ key, value }) => recordKeyOf(tree, key, value)),
+      tickets.map(({ key, value }) => actionKeyOf(tree, key, value)),
       []
     )
     for (const { key, value } of tickets) yield requestOf(tx, tree, key, value)
   }
 }
 
-const recordKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
-  Cells.recordPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
+const actionKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
+  Cells.actionPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
 
 /**
  * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
@@ -234,32 +235,32 @@ const recordKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
  */
 export const applyUpgrade = (
   tx: TxView,
-  recordKey: Key,
+  actionKey: Key,
   reservationKey: Key,
   before: ReadonlyArray<NodeMode>,
   changed: ReadonlyArray<NodeMode>
 ): "done" | "wait" | "gone" => {
-  const base = tx.get(recordKey)
+  const base = tx.get(actionKey)
   if (base === undefined || tx.get(reservationKey) === undefined) return "gone"
   const cleanup = cleanupOf(base) as Unlock
-  const own = new Set([recordKey, reservationKey])
+  const own = new Set([actionKey, reservationKey])
   for (const request of requestsIn(tx, cleanup.tree, conflictingTicketRanges(cleanup.tree, changed))) {
-    if (request !== undefined && own.has(request.recordKey)) continue
-    if (request === undefined || blocksUpgrade(tx, Cells.stampOf(recordKey), changed, request)) return "wait"
+    if (request !== undefined && own.has(request.actionKey)) continue
+    if (request === undefined || blocksUpgrade(tx, Cells.stampOf(actionKey), changed, request)) return "wait"
   }
-  if (mayBeHeldByOthers(tx, cleanup.tree, Cells.stampOf(recordKey), before, changed)) return "wait"
+  if (mayBeHeldByOthers(tx, cleanup.tree, Cells.stampOf(actionKey), before, changed)) return "wait"
   release(tx, reservationKey)
   const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
   const kept = before.filter(({ node }) => !stronger.has(node))
-  replaceTickets(tx, recordKey, cleanup, [...kept, ...changed])
+  replaceTickets(tx, actionKey, cleanup, [...kept, ...changed])
   return "done"
 }
 
 /**
- * Whether a request of another user may block an upgrade. This process can't read the record of such a request, only
- * its tickets, and so can't compute whether it is granted. So it counts as blocking, unless its tickets prove that it
- * waits behind the lock that is being upgraded. They do if they are later than that lock's stamp `base`, and conflict
- * with the nodes `held` that the lock has already.
+ * Whether a request of another user may block an upgrade. This process can't read the cleanup action of such a request,
+ * only its tickets, and so can't compute whether it is granted. So it counts as blocking, unless its tickets prove that
+ * it waits behind the lock that is being upgraded. They do if they are later than that lock's stamp `base`, and
+ * conflict with the nodes `held` that the lock has already.
  */
 const mayBeHeldByOthers = (
   tx: TxView,

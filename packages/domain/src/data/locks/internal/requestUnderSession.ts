@@ -191,7 +191,7 @@ export const requestUnderSession = <A, E, Id>(
     const { engine } = Context.getUnsafe(context, store)
     const client = Context.get(context, ClientRequests.Current)
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
-    const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
+    const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.uniqueName()
     const requester: Requester = { engine, session, nonce, stamp: undefined, client }
     // With a deadline, `steps` run in a fiber of their own. `undo` must know of a commit whose outcome is unknown, and
     // only the exit of that fiber tells. So that exit is kept here.

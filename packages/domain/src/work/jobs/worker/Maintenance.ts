@@ -367,7 +367,7 @@ export class Maintenance {
     const round = (last?: NextRound) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
-        if (isNew) name = { session: session.id, slot: session.nextSlot() }
+        if (isNew) name = { session: session.id, slot: session.uniqueName() }
         return Effect.map(this.round(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {

@@ -18,7 +18,7 @@ type Queue = Pick<Collection<unknown>, "name" | "store">
 export const countRun =
   ({ name, store }: Queue): OnEnd =>
   (context, run, millis, cause) => {
-    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.part("queue", name, run.name)
+    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.breakdown("queue", name, run.name)
     tally?.call(cause)
     tally?.waited(run.waitedMillis)
     tally?.time(millis)

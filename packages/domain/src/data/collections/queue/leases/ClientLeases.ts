@@ -3,9 +3,9 @@
  * handler, and tells any server of the store how it has ended. So a server keeps nothing of a lease in its memory.
  *
  * The client names each lease by the id of the request that took the item. That request is recorded with a stamp
- * (`ClientRequests.ts`). For each lease, the client's session has a cell in the slot `("lease", collection, stamp)`,
- * which refers to the item. That cell is stored as a cleanup action, so that it disappears with the session. The action
- * removes no keys, and its field `nonce` holds the reference.
+ * (`ClientRequests.ts`). For each lease, the client's session has a cleanup action named
+ * `("lease", collection, stamp)`, which refers to the item. That cell is stored as a cleanup action, so that it
+ * disappears with the session. The action removes no keys, and its field `nonce` holds the reference.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -38,7 +38,7 @@ export interface Leasable<H extends LeasedItem, B> {
 
 /** A lease that its client has not ended. */
 interface Found<H> {
-  readonly slot: Key
+  readonly actionName: Key
   readonly held: H | undefined
 }
 
@@ -53,9 +53,9 @@ export class ClientLeases<H extends LeasedItem, B> {
 
   private find(tx: TxView, session: Sessions.Session, stamp: Key | undefined): Found<H> | undefined {
     if (stamp === undefined) return undefined
-    const slot = this.prefix + stamp
-    const cell = Sessions.cleanupAt(tx, session, slot)
-    return cell?.kind === "remove" ? { slot, held: this.of.heldAt(tx, cell.nonce!, session) } : undefined
+    const actionName = this.prefix + stamp
+    const cell = Sessions.cleanupAt(tx, session, actionName)
+    return cell?.kind === "remove" ? { actionName, held: this.of.heldAt(tx, cell.nonce!, session) } : undefined
   }
 
   private transact<A, E>(
@@ -118,7 +118,7 @@ export class ClientLeases<H extends LeasedItem, B> {
       const ending = provider.base.operation("lease.end", (tx) => {
         if (!Sessions.exists(tx, session)) return false
         const found = this.find(tx, session, ClientRequests.end(tx, session, id))
-        if (found !== undefined) Sessions.dropCleanup(tx, session, found.slot)
+        if (found !== undefined) Sessions.dropCleanup(tx, session, found.actionName)
         if (found?.held !== undefined && exit !== undefined) this.of.onEnd?.(tx, found.held, exit)
         // `true`: there is no lease, so nothing is left to do. `false`: the lease has lost its item. Otherwise the
         // item.
@@ -173,9 +173,9 @@ export class ClientLeases<H extends LeasedItem, B> {
       }
       const forgetIfEnded = (before: H) =>
         base.operation("lease.use", (tx) => {
-          const { held, slot } = find(tx)!
+          const { held, actionName } = find(tx)!
           if (held !== undefined) return
-          Sessions.dropCleanup(tx, session, slot)
+          Sessions.dropCleanup(tx, session, actionName)
           this.of.onEnd?.(tx, before, Exit.void)
         })
       return Effect.flatMap(base.operation("lease.use", find), (found) =>

@@ -1,13 +1,12 @@
 /**
- * Shares `maxConnections` among the users of a server. A *slot* is the room for one connection. While there is
- * capacity, a user may open any number. On a full server, the user with the most connections gives one up for a user
- * with fewer, and always for the administrator. Visitors without a login share the slots of their one user in the same
- * way, by their addresses.
+ * Shares `maxConnections` among the users of a server. While there is capacity, a user may open any number. On a full
+ * server, the user with the most connections gives one up for a user with fewer, and always for the administrator.
+ * Visitors without a login share the permits of their one user in the same way, by their addresses.
  */
 import type { Identity } from "../../auth/Authenticator.ts"
 import { nobody } from "../../auth/needs.ts"
 
-export class ConnectionSlots<Connection> {
+export class ConnectionPermits<Connection> {
   private readonly max: number
   /** The oldest first. No user has none. */
   private readonly byUser = new Map<Identity, Set<Connection>>()
@@ -19,7 +18,7 @@ export class ConnectionSlots<Connection> {
   /** The highest key of `byCount`, or 0. */
   private most = 0
   /** The connections of nobody, with their addresses in the place of users. */
-  private visitors: ConnectionSlots<Connection> | undefined
+  private visitors: ConnectionPermits<Connection> | undefined
   private readonly addresses = new Map<Connection, string>()
   size = 0
 
@@ -27,7 +26,7 @@ export class ConnectionSlots<Connection> {
     this.max = max
   }
 
-  /** Adds a connection. Returns `"full"` if it gets no slot, or the connection that the caller must close for it. */
+  /** Adds a connection. Returns `"full"` if it gets no permit, or the connection that the caller must close for it. */
   add(
     user: Identity,
     connection: Connection,
@@ -41,7 +40,7 @@ export class ConnectionSlots<Connection> {
     this.byUser.set(user, own.add(connection))
     this.recount(user, own.size - 1, own.size)
     if (user !== nobody) return evicted
-    this.visitors ??= new ConnectionSlots(Number.POSITIVE_INFINITY)
+    this.visitors ??= new ConnectionPermits(Number.POSITIVE_INFINITY)
     this.visitors.add(keyOf(address), connection)
     this.addresses.set(connection, address)
     return evicted
@@ -70,7 +69,7 @@ export class ConnectionSlots<Connection> {
 
   /** On a full server, returns the connection that must make room for a new one of this user, if any. */
   private evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
-    // With a difference of one, two users would take the slot from each other for ever.
+    // With a difference of one, two users would take the permit from each other for ever.
     const min = user === undefined ? 1 : (this.byUser.get(user)?.size ?? 0) + 2
     if (this.most >= min) return this.newestOfLargest()
     const other = user === nobody ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined

@@ -1,7 +1,6 @@
 /**
- * The base class of all locks that this process holds in a store. A held lock has a *record* in the store: the cleanup
- * action that releases it when this process's session ends. Transactions under the lock read the record, so they can't
- * commit once it is gone. Work under the lock is interrupted when it is lost.
+ * The base class of all locks that this process holds in a store. Transactions under a lock read its cleanup action, so
+ * they can't commit once that is gone. Work under the lock is interrupted when it is lost.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -27,7 +26,7 @@ import { Guard } from "./Guard.ts"
 import type { Queued } from "./requestUnderSession.ts"
 import { withinQuota } from "./WaiterQuota.ts"
 
-export interface HeldRecordOptions<Id> {
+export interface HeldRequestOptions<Id> {
   /** Name of the lock in messages, such as `lock tree "desk"`. */
   readonly label: string
   readonly store: StoreKey<Id>
@@ -39,7 +38,7 @@ export interface HeldRecordOptions<Id> {
 
 type Failure = LockError | StoreError
 
-/** Reads a request's record and the tickets ahead of it. Returns `undefined` if the record is gone. */
+/** Reads a request's cleanup action and the tickets ahead of it. Returns `undefined` if the action is gone. */
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /**
@@ -49,23 +48,23 @@ type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
   groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow
 
-export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
+export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
   readonly engine: Engine
   readonly store: StoreKey<Id>
   readonly session: Sessions.Session
   readonly stamp: Key
-  readonly recordKey: Key
+  readonly actionKey: Key
   readonly owner: string
   token = -1
 
-  constructor(held: HeldRecordOptions<Id>, recordPrefix: Key) {
+  constructor(held: HeldRequestOptions<Id>, actionPrefix: Key) {
     super(held.label)
     this.engine = held.engine
     this.store = held.store
     this.session = held.session
     this.stamp = held.stamp
     this.owner = held.owner
-    this.recordKey = recordPrefix + held.stamp
+    this.actionKey = actionPrefix + held.stamp
   }
 
   /**
@@ -140,11 +139,11 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   /** Looks once whether the request is granted. */
   abstract get isGranted(): Effect.Effect<boolean, Failure, Id>
 
-  /** Deletes the record and its tickets. */
-  protected abstract deleteRecord(tx: TxView): void
+  /** Deletes the cleanup action and its tickets. */
+  protected abstract deleteCells(tx: TxView): void
 
   private get deletion(): Effect.Effect<void, StoreError, Id> {
-    return Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteRecord(tx))
+    return Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteCells(tx))
   }
 
   /**
@@ -191,9 +190,9 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
  * A client of a server may have sent the request twice. The first copy is then in the queue already, and the store is
  * asked whether that one is granted.
  */
-export const heldIfGranted = <Id, H extends HeldRecord<Id>>(
+export const heldIfGranted = <Id, H extends HeldRequest<Id>>(
   queued: Queued | "taken" | undefined,
-  toHeld: (stamp: Key) => H & HeldRecord<Id>
+  toHeld: (stamp: Key) => H & HeldRequest<Id>
 ): Effect.Effect<{ readonly held: H | undefined } | undefined, LockError | StoreError, Id> => {
   if (typeof queued !== "object") return Effect.succeed(queued && { held: undefined })
   const held = toHeld(queued.stamp)
