@@ -28,7 +28,7 @@ const privateClasses =
 const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known sharedWriter knownFits lastSession warned frozen kinds maps " +
-  "recordsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
+  "contentsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
   "quietUntilMillis atExit knownKept"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`

@@ -156,7 +156,8 @@ export class RawRequests {
         () => [set(Cells.cleanupPrefix(sid) + stamp, this.action())],
         () => [append(actionPrefix, jsonValue(unlock)), ...tickets.map((each) => append(each, ticket))],
         () => [set(actionPrefix + stamp, jsonValue(unlock)), ...tickets.map((each) => set(each + stamp, ticket))],
-        () => [actionPrefix + stamp, ...held.filter((key) => key.endsWith(stamp))].map((key) => ({ _tag: "Delete", key })),
+        () =>
+          [actionPrefix + stamp, ...held.filter((key) => key.endsWith(stamp))].map((key) => ({ _tag: "Delete", key })),
         () => [append(priorityPrefixOf(prng.pick(["eve", "bob", undefined])), this.value())],
         () => [
           append(CoordinationCells.modesActionPrefix(sid), jsonValue({ kind: "ticket", prefix, nonce: "" })),

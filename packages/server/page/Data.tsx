@@ -78,7 +78,9 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     count: each.count === undefined ? undefined : count(each.count)
   }))
   const size =
-    sections.length === 1 && kind !== "DCounter" && section?.count !== undefined ? ` · ${count(section.count)} ${section.name}` : ""
+    sections.length === 1 && kind !== "DCounter" && section?.count !== undefined
+      ? ` · ${count(section.count)} ${section.name}`
+      : ""
   return (
     <>
       <Heading title={name} note={kind + size} />
@@ -94,7 +96,13 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
         )}
       </Card>
       {params.entry !== undefined && section !== undefined && (
-        <EntryPanel key={params.entry} collection={name} section={section} id={params.entry} back={link("data", here)} />
+        <EntryPanel
+          key={params.entry}
+          collection={name}
+          section={section}
+          id={params.entry}
+          back={link("data", here)}
+        />
       )}
     </>
   )

@@ -161,7 +161,11 @@ const Shown = ({ entry }: { readonly entry: Entry }) => {
   )
 }
 
-export const EntryPanel = ({ back, section, ...address }: Address & { readonly section: Section; readonly back: string }) => {
+export const EntryPanel = ({
+  back,
+  section,
+  ...address
+}: Address & { readonly section: Section; readonly back: string }) => {
   const answer = useValues(address, (admin, question) => admin["Admin.entry"](question))
   return (
     <Panel title={`${address.collection}: ${address.id.replace(/^"(.+)"$/s, "$1")}`} back={back}>

@@ -70,7 +70,12 @@ class Process {
 
   wait(fields: ReadonlyArray<unknown>): void {
     const [now, stamp] = [this.store.at(-1)!, stampBytes(this.store.length, 0)]
-    const ticket = { stamp, key: `w${stamp}`, template: compile(fields, {}), content: ticketContent("s", stamp, fields) }
+    const ticket = {
+      stamp,
+      key: `w${stamp}`,
+      template: compile(fields, {}),
+      content: ticketContent("s", stamp, fields)
+    }
     this.takes.add(stamp, ticket.template)
     this.waiting.set(stamp, ticket.key)
     this.store.push({ ...now, tickets: [...now.tickets, ticket] })

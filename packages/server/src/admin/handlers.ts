@@ -84,7 +84,9 @@ const hiddenProblem = "The store has a problem. An administrator can see what it
 
 const sectionOf = Effect.fnUntraced(function* (entry: Catalog.Entry, section: string) {
   const found = sectionsOf(entry).find(({ name }) => name === section)
-  return found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no section called ${JSON.stringify(section)}`))
+  return (
+    found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no section called ${JSON.stringify(section)}`))
+  )
 })
 
 const locks = (viewer: Viewer) =>

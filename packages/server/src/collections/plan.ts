@@ -37,9 +37,7 @@ const commonFailures = failuresOf(undefined)
 const rpcOf = (tag: string, isOfApi: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
     payload:
-      writes(mode) || isOfApi
-        ? checkedPayload(payload, hasArguments)
-        : JsonCodec.unambiguous(Schema.Struct(payload)),
+      writes(mode) || isOfApi ? checkedPayload(payload, hasArguments) : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
     error: error === undefined ? commonFailures : JsonCodec.unambiguous(failuresOf(error)),
     stream: mode === "feed"

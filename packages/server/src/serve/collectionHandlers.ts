@@ -232,7 +232,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
         label,
         Stream.suspend(() => operation.run(payload, call))
       )
-      const discreet = Stream.catch(right === "own" ? elements : permit(elements), (error) => Stream.fromEffect(fail(error)))
+      const discreet = Stream.catch(right === "own" ? elements : permit(elements), (error) =>
+        Stream.fromEffect(fail(error))
+      )
       const opened = streamUnderHeaders(stores, headers, discreet)
       return Stream.unwrap(atStore(member.store, headers, false, Effect.succeed(opened)))
     })

@@ -70,7 +70,9 @@ describe("the page", () => {
       assert.deepStrictEqual(rows, [{ id: '"ada"', cells: { key: "ada" }, fields: { age: 36 } }])
       const [dead] = (yield* admin["Admin.rows"]({ collection: "inbox", section: "dead" })).rows
       assert.include(String(dead?.cells["error"]), "no such address")
-      assert.isTrue(yield* admin["Admin.change"]({ collection: "inbox", section: "dead", id: dead!.id, action: "retry" }))
+      assert.isTrue(
+        yield* admin["Admin.change"]({ collection: "inbox", section: "dead", id: dead!.id, action: "retry" })
+      )
       assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", section: "waiting" })).rows, 1)
       const { requests: locks } = yield* admin["Admin.locks"]()
       assert.isTrue(

@@ -79,12 +79,9 @@ describe.for(schemes)("%s", (scheme) => {
         const { port } = yield* serveApi(api, store)
         const client = yield* Layer.build(Client.layer(api, `${scheme}://127.0.0.1:${port}`))
         const seed = Prng.chooseSeed() + schemes.indexOf(scheme)
-        yield* CollectionSuite.check(
-          withBadInput(subject, api.it),
-          seed,
-          steps,
-          () => Collections.remote(api).it
-        ).pipe(Effect.provide([Store.layer(layerOf(store)), Layer.succeedContext(client)]))
+        yield* CollectionSuite.check(withBadInput(subject, api.it), seed, steps, () => Collections.remote(api).it).pipe(
+          Effect.provide([Store.layer(layerOf(store)), Layer.succeedContext(client)])
+        )
       }).pipe(Effect.provide(TestClock.layer()))
     )
   )

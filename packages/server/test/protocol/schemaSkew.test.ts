@@ -60,10 +60,7 @@ it("a client that lacks a field can't lose it by an update, and updates values w
       doc: DDoc.make("doc", { value, initial })
     }
   }
-  const [theirs, ours] = [
-    apiOf(Struct({ city: String, zip: optionalKey(String) })),
-    apiOf(Struct({ city: String }))
-  ]
+  const [theirs, ours] = [apiOf(Struct({ city: String, zip: optionalKey(String) })), apiOf(Struct({ city: String }))]
   const [newer, older] = [Collections.remote(theirs), Collections.remote(ours)]
   const [withZip, moved] = [{ homes: { main: { city: "Oslo", zip: "1" } } }, { homes: { main: { city: "Rome" } } }]
   const setAll = (value: typeof moved) =>

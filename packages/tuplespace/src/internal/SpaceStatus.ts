@@ -31,7 +31,11 @@ export const get = (name: string): Effect.Effect<SpaceStatus, StoreError, Store>
   const keys = keysOf(name)
   return Operation.make(Store, `${name}.status`, (tx) => ({
     tuples: tx.range({ start: keys.tuples, end: prefixEnd(keys.tuples), limit: maxCounted }).length,
-    takers: ticketsBelow(tx, keys.tickets).map(({ content, stamp }) => ({ takes: true, stamp, template: content.shown }))
+    takers: ticketsBelow(tx, keys.tickets).map(({ content, stamp }) => ({
+      takes: true,
+      stamp,
+      template: content.shown
+    }))
   }))
 }
 

@@ -284,12 +284,10 @@ export const takeWhenDue = <T extends ReadonlyArray<unknown>, A>(
       const due = cells.redeem(tx, ticket, compiled, tupleKey)
       return due === undefined ? [] : [accept(tx, due, ticket)]
     })
-  const loop: StoreEffect<A | undefined> = Effect.flatMap(
-    restore(Effect.raceFirst(untilOffered, untilGone)),
-    (offer) =>
-      offer === undefined
-        ? Effect.undefined
-        : Effect.flatMap(takeOffered(offer), ([taken]) => (taken === undefined ? loop : Effect.succeed(taken)))
+  const loop: StoreEffect<A | undefined> = Effect.flatMap(restore(Effect.raceFirst(untilOffered, untilGone)), (offer) =>
+    offer === undefined
+      ? Effect.undefined
+      : Effect.flatMap(takeOffered(offer), ([taken]) => (taken === undefined ? loop : Effect.succeed(taken)))
   )
   return loop
 }

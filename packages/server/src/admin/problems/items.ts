@@ -148,7 +148,9 @@ export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection
   ]
   const offers = items.waiting.length === 0 ? [] : look.past.breakdown("offer", collection)
   const isStarved =
-    offers.length > 0 && look.past.breakdown("take", collection).length === 0 && (yield* SpaceStatus.hasTakers(collection))
+    offers.length > 0 &&
+    look.past.breakdown("take", collection).length === 0 &&
+    (yield* SpaceStatus.hasTakers(collection))
   for (const { total } of offers) {
     if (!isStarved && look.past.of("take", collection, total.job) === undefined) continue
     const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, manyTuples)

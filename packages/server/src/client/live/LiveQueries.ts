@@ -78,13 +78,7 @@ export class LiveQueries implements LiveClient {
   private isClosed = false
   private interruption: ReturnType<Servers["interruption"]>
 
-  constructor(
-    api: ApiIdentity,
-    client: Client,
-    servers: Servers,
-    isOneServer: boolean,
-    maxPendingMutations: number
-  ) {
+  constructor(api: ApiIdentity, client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
     this.maxPendingMutations = maxPendingMutations
     this.api = api
     this.client = client

@@ -48,8 +48,9 @@ export class Router {
   constructor(collections: Readonly<Record<string, unknown>>, members: Plan["members"], context: Router["context"]) {
     this.context = context
     for (const [tag, member] of members) {
-      const partition = (collections[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)["~serverFunction"]
-        ?.partition
+      const partition = (collections[tag] as Partial<ServerFunction<unknown, unknown, unknown, unknown>>)[
+        "~serverFunction"
+      ]?.partition
       if (partition === undefined) continue
       this.partitions.set(member, partition)
       if (Effect.isEffect(partition.by)) this.byUser ??= { name: member.name, of: partition.of, by: partition.by }

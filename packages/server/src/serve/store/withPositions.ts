@@ -22,7 +22,8 @@ export const withPositions = <A, E>(
   Stream.callback<readonly [A, ...Array<A>], E, any>(
     Effect.fnUntraced(function* (elements) {
       const isDue = progressPace((yield* store).capabilities, yield* Clock.Clock, from)
-      const onPosition = (version: number) => (isDue(version) ? Queue.offer(elements, [elementAt(version)]) : Effect.void)
+      const onPosition = (version: number) =>
+        isDue(version) ? Queue.offer(elements, [elementAt(version)]) : Effect.void
       yield* Stream.runForEachArray(changes, (chunk) => Queue.offer(elements, chunk)).pipe(
         Effect.provideService(OnPosition, onPosition),
         Queue.into(elements)
