@@ -19,7 +19,7 @@ const containing = (text: string) => {
   return contains
 }
 
-/** Whether some JSON only wraps its `value`: that of `Option.some`, or the mark that names a member of a union. */
+/** Whether some JSON only wraps its `value`: that of `Option.some`, or the type tag of a member of a union. */
 const isWrapper = (json: unknown): json is { readonly value: unknown } =>
   isNested(json) && "value" in json && (json["_tag"] === "Some" || "$weft" in json)
 
