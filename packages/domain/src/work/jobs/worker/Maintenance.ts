@@ -365,7 +365,7 @@ export class Maintenance {
     const tick = (last?: NextTick) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
-        if (isNew) name = { session: session.id, id: session.nextSlot() }
+        if (isNew) name = { session: session.id, id: session.uniqueName() }
         return Effect.map(this.tick(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
