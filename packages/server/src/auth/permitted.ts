@@ -16,8 +16,6 @@ import { type Caller, currentCaller, isGranted, type Restricted } from "./Caller
 import { OwnStore } from "./ownStore.ts"
 import { rights } from "./Rights.ts"
 
-export type { Need } from "./needs.ts"
-
 /** What a typed call uses, and how. It decides which right the call needs, and when that is checked. */
 export interface Target {
   /** Default: `collection`. */

@@ -75,7 +75,8 @@ describe("what is wrong", () => {
       assert.deepInclude(status.problems[0], { level: "error", collection: "mails", message, cause: "mailbox full" })
       assert.deepStrictEqual([status.queues[0]!.failing, status.queues[0]!.counts.delayed], [2, 302])
       yield* Effect.andThen(mails.retry("m1"), mails.remove("m2"))
-      assert.deepStrictEqual(yield* InspectJobs.failing("mails"), { count: 0, worst: undefined })
+      assert.strictEqual(yield* InspectJobs.failing("mails"), 0)
+      assert.isEmpty(yield* InspectJobs.listFailing("mails", 10))
     }).pipe(Effect.provide(Store.layerMemory))
   )
 

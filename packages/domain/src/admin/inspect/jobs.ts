@@ -23,27 +23,15 @@ import type { StoredFailure } from "../../work/jobs/stored/outputs/FailureLog.ts
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 
-export interface Failing {
-  /** The delayed jobs that have failed. */
-  readonly count: number
-  /** The one that has failed most often. `failures` includes those before a `retry`. */
-  readonly worst: { readonly id: string; readonly failures: number } | undefined
-}
-
 /**
- * Counts the failing jobs, by reading two cells. Workers change these cells all the time, so they are only peeked at:
- * they stay out of the read set, and cause no conflict.
+ * Counts the failing jobs. Workers change the counter all the time, so it is only peeked at: it stays out of the read
+ * set, and causes no conflict.
  */
-export const failing = (queue: string): Effect.Effect<Failing, StoreError, Store> =>
+export const failing = (queue: string): Effect.Effect<number, StoreError, Store> =>
   Operation.make(Store, "inspect.failing", (tx) => {
-    const cells = new JobCells(queue)
-    const counter = { start: cells.failingCounter, end: successor(cells.failingCounter) }
-    const last = { ...keysAfter(cells.failing), limit: 1, reverse: true }
-    tx.prefetch([], [counter, last])
-    const [[count], [worst]] = [tx.peek(counter), tx.peek(last)]
-    if (count === undefined || worst === undefined) return { count: 0, worst: undefined }
-    const [failures, id] = decode(worst.key.slice(cells.failing.length))
-    return { count: toCounter(count.value) ?? 0, worst: { id: String(id), failures: Number(failures) } }
+    const { failingCounter } = new JobCells(queue)
+    const [counter] = tx.peek({ start: failingCounter, end: successor(failingCounter) })
+    return counter === undefined ? 0 : (toCounter(counter.value) ?? 0)
   })
 
 /** Returns a page of the failing jobs, those with most failures first. `after` is the last one of the page before. */
@@ -69,7 +57,7 @@ export const summary = (queue: string) => {
       counts: Operation.make(Store, "inspect.counts", (tx) => estimateCounts(tx, cells)),
       oldestAgeMillis: Operation.make(Store, "inspect.oldestAge", (tx) => estimateAge(tx, cells)),
       controls: Operation.make(Store, "inspect.controls", (tx) => controlsOf(tx, controlsKey(queue))),
-      failing: Effect.map(failing(queue), ({ count }) => count)
+      failing: failing(queue)
     },
     { concurrency: 4 }
   )

@@ -20,7 +20,7 @@ import {
   Ticket
 } from "./LockTickets.ts"
 
-export { Request, type Ticket } from "./LockTickets.ts"
+export { Request } from "./LockTickets.ts"
 
 /** Nodes without tickets are removed only when there are more than this, and they are more than half of all nodes. */
 export const minUnusedNodes = 4096

@@ -55,7 +55,7 @@ import * as sessionOps from "./sessionOps.ts"
 import { watchOf } from "./SessionWatch.ts"
 
 export type { Session } from "./sessionContext.ts"
-export { Lease, Owner, SessionLost } from "./SessionEnd.ts"
+export { Lease, Owner } from "./SessionEnd.ts"
 
 export { remove, runCleanup } from "./afterSession.ts"
 

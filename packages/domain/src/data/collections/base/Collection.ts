@@ -37,18 +37,6 @@ import type { FirstReads, Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../stm/run/Operation.ts"
 
-/** Options of all collections. */
-export interface Options<Id> {
-  /** The store of the collection: `Store` (default), or a class made by `Store.named`. */
-  readonly store?: StoreKey<Id> | undefined
-  /**
-   * How long a value lives after it was set, by the store's clock if the store has one. A single `set` can
-   * override it. Default: forever. A change applies to values that are set from then on. The others keep their expiry
-   * time, or stay without one, also when they are updated.
-   */
-  readonly timeToLive?: Duration.Input | undefined
-}
-
 /** Options of a single `set`. */
 export interface SetOptions {
   /**

@@ -465,8 +465,8 @@ export class JobCells extends JobKeys {
   }
 
   /** Returns the first jobs of a list whose time is at most `millis`, as many as `listBatch` allows. */
-  listUntil(tx: TxView, state: TimedState, millis: number, max: number, start = this.lists[state]): JobPage {
-    return this.listBatch(tx, state, start, this.endAfter(state, millis), max)
+  listUntil(tx: TxView, state: TimedState, millis: number, max: number): JobPage {
+    return this.listBatch(tx, state, this.lists[state], this.endAfter(state, millis), max)
   }
 
   /**
