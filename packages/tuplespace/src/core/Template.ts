@@ -216,12 +216,16 @@ const areSameLiterals = (a: unknown, b: unknown): boolean => a === b || Object.i
 export const fieldToText = (field: unknown): unknown =>
   isAny(field) ? "any" : Is.is(field) ? "is" : Where.is(field) ? `where(${field.predicate})` : field
 
-/** Returns whether a tuple matches. A predicate that throws matches nothing. */
-export const matchesSafely = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean => {
+/** Returns whether a tuple matches, or the failure of a predicate that throws. */
+export const matchOrFailure = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean | PredicateFailed => {
   try {
     return doesMatch(template, tuple)
   } catch (error) {
-    if (PredicateFailed.is(error)) return false
+    if (PredicateFailed.is(error)) return error
     throw error
   }
 }
+
+/** Returns whether a tuple matches. A predicate that throws matches nothing. */
+export const matchesSafely = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean =>
+  matchOrFailure(template, tuple) === true

@@ -11,7 +11,7 @@
 import type { Cell } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
-import { type Compiled, doesMatch, PredicateFailed } from "../core/Template.ts"
+import { type Compiled, matchOrFailure, type PredicateFailed } from "../core/Template.ts"
 import { classOf, stampOf } from "./SpaceKeys.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
@@ -183,15 +183,6 @@ const cursorIn = (line: Line): Cursor => {
 /** Each private template has a line of its own. */
 const lineNameOf = ({ key, record }: FoundTicket): string =>
   record.template === undefined ? key : JSON.stringify(record.template)
-
-const matchOrFailure = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean | PredicateFailed => {
-  try {
-    return doesMatch(template, tuple)
-  } catch (error) {
-    if (PredicateFailed.is(error)) return error
-    throw error
-  }
-}
 
 const orAdd = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
   if (!map.has(key)) map.set(key, make())

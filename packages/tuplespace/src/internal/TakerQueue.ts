@@ -5,7 +5,7 @@
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import type { TxView } from "@weft/domain/extension"
-import { type Compiled, doesMatch, PredicateFailed } from "../core/Template.ts"
+import { type Compiled, matchOrFailure } from "../core/Template.ts"
 import { stampOf } from "./SpaceKeys.ts"
 import { fromValue, type Templates, type TicketRecord } from "./TakerTickets.ts"
 
@@ -61,11 +61,7 @@ export const matchesTicket = (
   template: Compiled,
   tuple: ReadonlyArray<unknown>
 ): boolean => {
-  try {
-    return doesMatch(template, tuple)
-  } catch (error) {
-    if (!PredicateFailed.is(error)) throw error
-    templates.recordFailure(nonce, error)
-    return false
-  }
+  const match = matchOrFailure(template, tuple)
+  if (typeof match !== "boolean") templates.recordFailure(nonce, match)
+  return match === true
 }

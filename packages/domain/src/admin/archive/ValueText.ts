@@ -9,7 +9,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import type { Key } from "../../core/keys/Key.ts"
-import { Value } from "../../core/values/Value.ts"
+import { areSameBytes, Value } from "../../core/values/Value.ts"
 import { headerBytes, withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
 import { codecOf } from "../../data/collections/base/Collection.ts"
@@ -67,12 +67,6 @@ const decodeBytes = Schema.decodeUnknownSync(StoredBytes)
 /** Whether a value was exported as its bytes. */
 export const isBytes = (json: unknown): boolean => (json as Schema.JsonObject | null)?.[markKey] === "stored"
 
-/** A loop is several times as fast as `every`. */
-const isSame = (a: Uint8Array, b: Uint8Array): boolean => {
-  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
-  return a.length === b.length
-}
-
 interface Converter {
   readonly toJson: (value: unknown) => Schema.Json
   readonly fromJson: (json: unknown) => unknown
@@ -115,7 +109,7 @@ export class ValueText {
       Result.try(() => {
         const json = this.converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
         const again = this.fromJson(json, path, key)
-        return isSame(again, bytes) ? json : undefined
+        return areSameBytes(again, bytes) ? json : undefined
       })
     const json = readable && Result.getOrUndefined(readable)
     return json === undefined ? encodeBytes({ [markKey]: "stored", value: bytes }) : json

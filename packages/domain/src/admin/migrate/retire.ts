@@ -25,10 +25,9 @@ import { thenPause } from "../../stm/store/thenPause.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import { evictAtEnd } from "../../stm/run/evictAtEnd.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 import { despiteOutages } from "../../stm/run/patiently.ts"
-import { examineAll, pagesOf, spansOf } from "./storedValues.ts"
+import { examineAll, pagesOf, rewriteChosen, spansOf } from "./storedValues.ts"
 
 type Work<A> = Effect.Effect<A, StoreError, any>
 
@@ -164,20 +163,7 @@ export class Retirement {
   }
 
   private step(tx: TxView, keys: ReadonlyArray<Key>): number {
-    tx.prefetch(keys, [])
-    const current = keys.flatMap((key) => {
-      const value = tx.get(key)
-      return value === undefined ? [] : [{ key, value }]
-    })
-    const items = this.movable(tx, current)
-    const own = new Set(keys)
-    // These values are read only once, so they should not stay in the read cache.
-    evictAtEnd(tx, (key) => own.has(key))
-    if (items.length === 0) return 0
-    this.base.prepareRewrite(tx, items)()
-    // Tells change streams that this commit is a step of `migrate`.
-    tx.add(this.base.migratedKey, 1)
-    return items.length
+    return rewriteChosen(this.base, tx, keys, (items) => this.movable(tx, items))
   }
 
   /**

@@ -9,9 +9,10 @@ import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { readPage, type ValuePlaces } from "../../data/schema/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { evictAtEnd } from "../../stm/run/evictAtEnd.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
 export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>
@@ -52,3 +53,29 @@ export const examineAll = (
 }
 
 const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "SchemaMismatch", "Corrupt"]
+
+/**
+ * A step of `migrate`: stores the values that `choose` picks under this process's schema, and returns how many. Reads
+ * single keys, not their range, so it does not conflict with new entries between them.
+ */
+export const rewriteChosen = (
+  base: Collection<any>,
+  tx: TxView,
+  keys: ReadonlyArray<Key>,
+  choose: (items: ReadonlyArray<Item>) => ReadonlyArray<Item>
+): number => {
+  tx.prefetch(keys, [])
+  const current = keys.flatMap((key) => {
+    const value = tx.get(key)
+    return value === undefined ? [] : [{ key, value }]
+  })
+  const items = choose(current)
+  const own = new Set(keys)
+  // These values are read only once, so they should not stay in the read cache.
+  evictAtEnd(tx, (key) => own.has(key))
+  if (items.length === 0) return 0
+  base.prepareRewrite(tx, items)()
+  // Tells change streams that this commit is a step of `migrate`.
+  tx.add(base.migratedKey, 1)
+  return items.length
+}

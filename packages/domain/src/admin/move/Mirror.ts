@@ -15,6 +15,7 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { moves, restoreMarker, shared } from "../../core/SystemKeys.ts"
+import { hasSameBytes } from "../../core/values/Value.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 import { ChangeBuffer, copyStore, fellBehind, forEachPage, newEpoch, type Page } from "../backup/copyStore.ts"
 import { dataRanges, stagedKey } from "../backup/Restorer.ts"
@@ -34,12 +35,6 @@ const isCopied = ({ key }: BackupRecord): boolean => !leftBehind.some((prefix) =
 
 const write = (target: Target, records: ReadonlyArray<BackupRecord>) =>
   target.write(records.filter(isCopied).map(({ key, value }) => makeRecord(stagedKey(key), value)))
-
-const isSame = (a: Uint8Array | undefined, b: Uint8Array): boolean => {
-  if (a?.length !== b.length) return false
-  for (let i = 0; i < b.length; i++) if (a[i] !== b[i]) return false
-  return true
-}
 
 /** Rewords the errors of `copyStore`, which speak of a backup, for a move. */
 const reworded = (error: StoreError): StoreError => {
@@ -133,7 +128,8 @@ export class Mirror {
       const readBack = ({ records }: Page) =>
         Effect.sync(() => {
           for (const { key, value } of records) {
-            if (isSame(differing.get(key)?.bytes, value!.bytes)) differing.delete(key)
+            const expected = differing.get(key)
+            if (expected !== undefined && hasSameBytes(expected, value!)) differing.delete(key)
             else differing.set(key, value)
           }
         })

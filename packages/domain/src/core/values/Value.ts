@@ -151,5 +151,12 @@ export const toCounter = (value: Value): number | undefined => {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength).getFloat64(3)
 }
 
+/** A loop is several times as fast as `every`. */
+export const areSameBytes = (a: Uint8Array, b: Uint8Array): boolean => {
+  if (a.length !== b.length) return false
+  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
+  return true
+}
+
 export const hasSameBytes = (a: Value, b: Value): boolean =>
-  a === b || (a.size === b.size && a.bytes.every((byte, i) => byte === b.bytes[i]))
+  a === b || (a.size === b.size && areSameBytes(a.bytes, b.bytes))

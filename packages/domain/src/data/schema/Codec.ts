@@ -28,7 +28,7 @@ import { hasRedacted } from "./redacted.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { Layouts } from "../../core/values/ShapeLayout.ts"
-import { type LateEncoder, Value } from "../../core/values/Value.ts"
+import { areSameBytes, type LateEncoder, Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
 import { deepFreeze, isShareable } from "../../core/values/Sharing.ts"
 import { hasReplacementCharacter, findLoneSurrogate } from "../../core/values/WellFormed.ts"
@@ -257,7 +257,7 @@ export class Codec<A> implements LateEncoder {
     const bytes = hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes
     try {
       const again = this.encode(this.decode(new Value(bytes), key), schemaNumber, key).bytes
-      return again.length === bytes.length && again.every((byte, i) => byte === bytes[i])
+      return areSameBytes(again, bytes)
     } catch (error) {
       if (NeedsEffect.is(error) || StoreError.is(error)) return false
       throw error

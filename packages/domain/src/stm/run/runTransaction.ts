@@ -10,6 +10,7 @@ import { IsPatient } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
+import { isTraced } from "../interop/spans.ts"
 import { CountedCall, countFailure, tallyOf } from "../reports/CountedCall.ts"
 import { eventually, hasTakenEffect } from "./eventually.ts"
 import { LockCheck } from "./LockCheck.ts"
@@ -59,6 +60,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
     const attempt = attemptOf(fiber)
     if (attempt === undefined) {
       const { label } = options
+      // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
       const traced = Effect.withFiber((inner: AnyFiber) => start(self, engine, inner, options))
       return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
@@ -74,12 +76,6 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       )
     return nestedTransaction(self, attempt, fiber, options)
   })
-
-/**
- * Whether a tracer collects spans. Without a tracer no span is made, because a span costs more than a transaction in
- * memory.
- */
-export const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
 
 const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
   options.timeout === undefined

@@ -7,6 +7,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import { isTraced } from "../interop/spans.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
 import { labelOf, type Opening } from "../kernel/OperationSpec.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
@@ -15,7 +16,7 @@ import type { TxView } from "../kernel/TxView.ts"
 import { startOf } from "../waiting/ChangeFeed.ts"
 import { refuseInTransaction } from "./onlyOutside.ts"
 import * as Operation from "./Operation.ts"
-import { attemptOf, isTraced, transact } from "./runTransaction.ts"
+import { attemptOf, transact } from "./runTransaction.ts"
 
 /** The result of a transaction, with its versions. */
 export interface Versioned<A> {

@@ -20,7 +20,7 @@ import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { checkLength, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import { deepFreeze } from "../../../core/values/Sharing.ts"
-import type { Value } from "../../../core/values/Value.ts"
+import { hasSameBytes, type Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { Codec } from "../../schema/Codec.ts"
 import { fromKeyError } from "../../schema/Key.ts"
@@ -420,7 +420,7 @@ class Impl<A> implements DDoc<A, any> {
         newerReads.noteRemoval(tx, key)
         tx.delete(key)
       }
-      if (leaf !== undefined && isSame(leaf, stored)) next.delete(key)
+      if (leaf !== undefined && hasSameBytes(leaf, stored)) next.delete(key)
     }
     for (const [key, leaf] of next) tx.set(key, leaf)
   }
@@ -461,6 +461,3 @@ const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== 
 /** The value of a part in the whole object. */
 const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>
   path.reduce<any>((value, key) => (value !== undefined && Object.hasOwn(value, key) ? value[key] : undefined), whole)
-
-const isSame = ({ bytes }: Value, { bytes: other }: Value): boolean =>
-  bytes.length === other.length && bytes.every((byte, i) => byte === other[i])
