@@ -9,7 +9,7 @@
  * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job
  * finds its row by one read, however many rows wait.
  */
-import { type Key, prefixEnd } from "./keys/Key.ts"
+import { type Key, type KeySpan, keysWithin, prefixEnd } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
 import { perCollection } from "./SystemKeys.ts"
 import { Value } from "./values/Value.ts"
@@ -23,21 +23,14 @@ export const states = ["refused", "waiting"] as const
 
 export type State = (typeof states)[number]
 
-interface KeyRange {
-  readonly start: Key
-  readonly end: Key
-}
-
-const below = (start: Key): KeyRange => ({ start, end: prefixEnd(start) })
-
 /** The cells of all queues. */
-export const all: KeyRange = below(perCollection.inbox)
+export const all: KeySpan = keysWithin(perCollection.inbox)
 
 /** Whether rows may appear in a range. */
-export const overlaps = ({ end, start }: KeyRange): boolean => start < all.end && end > all.start
+export const overlaps = ({ end, start }: KeySpan): boolean => start < all.end && end > all.start
 
 /** The rows and the id cells of a queue. */
-export const cellsOf = (queue: string): KeyRange => below(all.start + encodePart(queue))
+export const cellsOf = (queue: string): KeySpan => keysWithin(all.start + encodePart(queue))
 
 /** `position` is an encoded part of a key, here and below. */
 export const rowKey = (queue: string, state: State, position: Key): Key =>
@@ -46,7 +39,7 @@ export const rowKey = (queue: string, state: State, position: Key): Key =>
 export const positionOf = (queue: string, row: Key): Key => row.slice(rowKey(queue, "waiting", "").length)
 
 /** The rows of a queue, or those of one state. Their order is that in which they were added. */
-export const rangeOf = (queue: string, state?: State): KeyRange => ({
+export const rangeOf = (queue: string, state?: State): KeySpan => ({
   start: rowKey(queue, state ?? "refused", ""),
   end: prefixEnd(rowKey(queue, state ?? "waiting", ""))
 })
@@ -60,7 +53,7 @@ export const idsPart: Key = encodePart("id")
 export const idKey = (queue: string, id: string, position: Key): Key =>
   all.start + encodePart(queue) + idsPart + encodePart(id) + position
 
-export const idRange = (queue: string, id: string): KeyRange => below(idKey(queue, id, ""))
+export const idRange = (queue: string, id: string): KeySpan => keysWithin(idKey(queue, id, ""))
 
 /** Returns the value of a row with this JSON. */
 export const rowValue = (json: string): Value => new Value(encodeString(json, 0, codecBytes.json))

@@ -17,18 +17,16 @@
  * These cells belong to a place, so a backup leaves them out, and a restore leaves them alone.
  */
 import type { Cell, Range } from "./commits/Commit.ts"
-import { type Key, prefixEnd } from "./keys/Key.ts"
+import { type Key, keysWithin } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
 import { moves } from "./SystemKeys.ts"
 import { jsonOf } from "./values/JsonValue.ts"
 import { toCounter } from "./values/Value.ts"
 
-const below = (start: Key): Range => ({ start, end: prefixEnd(start) })
-
 export const fence: Key = moves + encodePart("fence")
 export const sqlFence: Key = moves + encodePart("sql")
-export const objections: Range = below(moves + encodePart("objection"))
-export const arrivals: Range = below(moves + encodePart("arrival"))
+export const objections: Range = keysWithin(moves + encodePart("objection"))
+export const arrivals: Range = keysWithin(moves + encodePart("arrival"))
 
 export const objectionKey = (client: string): Key => objections.start + encodePart(client)
 export const arrivalKey = (mover: string): Key => arrivals.start + encodePart(mover)

@@ -21,7 +21,7 @@
 import type { CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
 import { priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
 import { rangesOfTake } from "@weft/domain/core/commits/Writes"
-import { type Key, type Part, successor } from "@weft/domain/core/keys/Key"
+import { type Key, type KeySpan, keysWithin, onlyKey, type Part } from "@weft/domain/core/keys/Key"
 import { encode, stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { modesRecordPrefix } from "@weft/domain/core/locks/CoordinationCells"
@@ -33,7 +33,7 @@ import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import type { Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
-import { collectionRanges, isCovered, type KeyRange, keysBelow, latchRanges, ticketRanges } from "./keyRanges.ts"
+import { collectionRanges, isCovered, latchRanges, ticketRanges } from "./keyRanges.ts"
 import { mayHaveSessions, type Rights } from "./needs.ts"
 import * as StoreIdentity from "@weft/domain/core/StoreIdentity"
 
@@ -41,8 +41,6 @@ const { cleanup, exists, heartbeat } = Cells.prefixes
 const { locks, modeLocks, reminders, waiterQuotas } = SystemKeys.shared
 
 const maxReminderBytes = 16
-
-const only = (key: Key): KeyRange => ({ start: key, end: successor(key) })
 
 /** Returns the parts of a key, or `undefined` unless it is exactly how Weft would encode them. */
 const partsOf = (key: Key): ReadonlyArray<Part> | undefined => {
@@ -89,19 +87,19 @@ export const recordAt = (key: Key) => {
 
 export class Access {
   /** What the user may read. */
-  readonly readable: ReadonlyArray<KeyRange>
+  readonly readable: ReadonlyArray<KeySpan>
   /** Cells that nobody else trusts, so the user may write anything to them. */
-  private readonly writable: ReadonlyArray<KeyRange>
-  private readonly sessions: ReadonlyArray<KeyRange>
-  private readonly tickets: ReadonlyArray<KeyRange>
-  private readonly latches: ReadonlyArray<KeyRange>
+  private readonly writable: ReadonlyArray<KeySpan>
+  private readonly sessions: ReadonlyArray<KeySpan>
+  private readonly tickets: ReadonlyArray<KeySpan>
+  private readonly latches: ReadonlyArray<KeySpan>
   private readonly mayOpenSessions: boolean
   private readonly reports: Key
 
   constructor(user: string, rights: Rights) {
     const collections = collectionRanges(rights.write ?? [])
     const tickets = ticketRanges(rights)
-    const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
+    const own = [keysWithin(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
     this.mayOpenSessions = mayHaveSessions(rights)
     this.reports = newReportsOf(user)
     this.writable = [...collections, ...(this.mayOpenSessions ? own : [])]
@@ -115,11 +113,11 @@ export class Access {
       ...this.sessions,
       ...tickets.readable,
       ...this.latches,
-      only(SystemKeys.restoreMarker),
-      only(SystemKeys.partitionMarker),
-      keysBelow(SystemKeys.arrivalPauses),
-      only(StoreIdentity.originKey),
-      only(originKey)
+      onlyKey(SystemKeys.restoreMarker),
+      onlyKey(SystemKeys.partitionMarker),
+      keysWithin(SystemKeys.arrivalPauses),
+      onlyKey(StoreIdentity.originKey),
+      onlyKey(originKey)
     ]
   }
 
@@ -132,7 +130,7 @@ export class Access {
    * excluded, so that no turn can delay a heartbeat or a lock.
    */
   mayTakeTurn({ keys }: TurnRequest): boolean {
-    return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.writable, only(key)))
+    return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.writable, onlyKey(key)))
   }
 
   /** The first key of a request that the user may not read, or `undefined`. */
@@ -169,12 +167,12 @@ export class Access {
           this.maySet(write.prefix + stampBytes(0, 0), write.value)
         )
       case "Add":
-        return isCovered(this.latches, only(write.key)) && isNames(write.key, 2)
+        return isCovered(this.latches, onlyKey(write.key)) && isNames(write.key, 2)
       case "Delete":
         // A relay deletes a backup's pause when that has expired. Deleting it earlier only makes the backup fail.
         if (write.key.startsWith(SystemKeys.arrivalPauses)) return this.mayOpenSessions
         // A user may give up what it holds, even without the right to take it again.
-        return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], only(write.key))
+        return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], onlyKey(write.key))
       default:
         return false
     }
@@ -186,7 +184,7 @@ export class Access {
    */
   private mayReport(value: Value): boolean {
     const report = this.mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined
-    const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.writable, keysBelow(encode([name])))
+    const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.writable, keysWithin(encode([name])))
     const isOwn = ({ kind, lost, name }: Stats.Stats) =>
       lost.every(([key]) => this.mayRead(key)) &&
       kind !== "refusal" &&
@@ -201,13 +199,13 @@ export class Access {
   private mayRemind(key: Key, value: Value): boolean {
     const [, , millis, name, ...rest] = partsOf(key) ?? []
     const isWellFormed = typeof millis === "number" && typeof name === "string" && rest.length === 0
-    return isWellFormed && value.size <= maxReminderBytes && isCovered(this.writable, keysBelow(encode([name])))
+    return isWellFormed && value.size <= maxReminderBytes && isCovered(this.writable, keysWithin(encode([name])))
   }
 
   private maySet(key: Key, value: Value): boolean {
     if (key.startsWith(reminders)) return this.mayRemind(key, value)
-    if (isTicket(key)) return isCovered(this.tickets, only(key))
-    if (!this.mayOpenSessions || !isCovered(this.sessions, only(key))) return false
+    if (isTicket(key)) return isCovered(this.tickets, onlyKey(key))
+    if (!this.mayOpenSessions || !isCovered(this.sessions, onlyKey(key))) return false
     if (key.startsWith(cleanup)) return this.mayLeave(key, value)
     const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
     if (sid === undefined) return false
@@ -224,7 +222,7 @@ export class Access {
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
     const { action, prefixes } = checked
     const record = recordAt(key)
-    const areIn = (ranges: ReadonlyArray<KeyRange>) => prefixes.every((each) => isCovered(ranges, keysBelow(each)))
+    const areIn = (ranges: ReadonlyArray<KeySpan>) => prefixes.every((each) => isCovered(ranges, keysWithin(each)))
     if (record === undefined) return action.kind !== "unlock" && areIn(this.writable)
     if (action.kind !== record.kind || key.length !== record.prefix.length + stampLength) return false
     if (action.kind === "ticket")
@@ -240,20 +238,20 @@ export class Access {
 }
 
 /** The keys that a write changes. All keys, if the server does not know its kind. */
-const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
+const rangesOfWrite = (write: Write): ReadonlyArray<KeySpan> => {
   switch (write._tag) {
     case "Set":
     case "Delete":
     case "Add":
     case "Count":
-      return [keysBelow(write.key)]
+      return [keysWithin(write.key)]
     case "Append":
-      return [keysBelow(write.prefix)]
+      return [keysWithin(write.prefix)]
     case "DeleteRange":
       return [write]
     case "Take":
       return rangesOfTake(write)
     default:
-      return [keysBelow("")]
+      return [keysWithin("")]
   }
 }

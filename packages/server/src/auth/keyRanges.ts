@@ -3,7 +3,7 @@
  *
  * `Access.ts` checks the reads and writes of a user against these ranges.
  */
-import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { type Key, type KeySpan, keysWithin, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode, encodePart, encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
 import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import * as LockCells from "@weft/domain/core/locks/LockCells"
@@ -11,19 +11,12 @@ import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { defaultTree, reserved, type Rights, stepsOf } from "./needs.ts"
 
-export interface KeyRange {
-  readonly start: Key
-  readonly end: Key
-}
-
-export const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefixEnd(prefix) })
-
 /** Whether both ends of a range lie in one of the ranges. */
-export const isCovered = (ranges: ReadonlyArray<KeyRange>, { end, start }: KeyRange): boolean =>
+export const isCovered = (ranges: ReadonlyArray<KeySpan>, { end, start }: KeySpan): boolean =>
   ranges.some((range) => range.start <= start && start <= range.end && range.start <= end && end <= range.end)
 
 /** Returns the intersection of `range` with each of `ranges`, if it is not empty. The results may overlap. */
-export const partsWithin = <R extends KeyRange>(ranges: ReadonlyArray<KeyRange>, range: R): ReadonlyArray<R> =>
+export const partsWithin = <R extends KeySpan>(ranges: ReadonlyArray<KeySpan>, range: R): ReadonlyArray<R> =>
   ranges
     .map(({ end, start }) => ({
       ...range,
@@ -45,28 +38,28 @@ const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
 const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 
 /** The keys that begin with `root` and `prefix`, without the reserved names. */
-const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeyRange> => {
-  const { end, start } = keysBelow(root + prefix)
-  const own = keysBelow(root + encodeStringPrefix(reserved))
+const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {
+  const { end, start } = keysWithin(root + prefix)
+  const own = keysWithin(root + encodeStringPrefix(reserved))
   const before = { start, end: end < own.start ? end : own.start }
   const after = { start: start > own.end ? start : own.end, end }
   return [before, after].filter((range) => range.start < range.end)
 }
 
 /** The cells of some collections and of their schemas. */
-export const collectionRanges = (names: ReadonlyArray<string>): ReadonlyArray<KeyRange> =>
+export const collectionRanges = (names: ReadonlyArray<string>): ReadonlyArray<KeySpan> =>
   prefixesOf(names).flatMap((prefix) => collectionRoots.flatMap((root) => unreserved(root, prefix)))
 
-export const latchRanges = ({ coordination = [] }: Rights): ReadonlyArray<KeyRange> =>
-  prefixesOf(coordination).map((prefix) => keysBelow(SystemKeys.shared.latches + prefix))
+export const latchRanges = ({ coordination = [] }: Rights): ReadonlyArray<KeySpan> =>
+  prefixesOf(coordination).map((prefix) => keysWithin(SystemKeys.shared.latches + prefix))
 
 /** Where a user may queue tickets, and which tickets it sees. */
 export interface TicketRanges {
-  readonly writable: ReadonlyArray<KeyRange>
-  readonly readable: ReadonlyArray<KeyRange>
+  readonly writable: ReadonlyArray<KeySpan>
+  readonly readable: ReadonlyArray<KeySpan>
 }
 
-const whole = (prefix: Key): TicketRanges => ({ writable: [keysBelow(prefix)], readable: [keysBelow(prefix)] })
+const whole = (prefix: Key): TicketRanges => ({ writable: [keysWithin(prefix)], readable: [keysWithin(prefix)] })
 
 /**
  * Returns the tickets that a user needs in order to lock the nodes that begin with `node` in the tree `name`.

@@ -4,11 +4,10 @@
  */
 import * as Schema from "effect/Schema"
 import type { Collection } from "../../data/collections/base/Collection.ts"
-import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
+import { type Key, type KeySpan, type Part, Stamp } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
 import { scheduleEviction } from "../../data/expiry/scheduleEviction.ts"
-import type { KeySpan } from "../../stm/store/scan.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /**
@@ -46,12 +45,6 @@ export const storedValue = Schema.Any
 
 /** For kinds whose values have the whole Schema. */
 export const wholeValue = (): ReadonlyArray<string> => []
-
-/** All keys that begin with `prefix`. */
-export const keysWithin = (prefix: Key): KeySpan => ({ start: prefix, end: prefixEnd(prefix) })
-
-/** A single key. */
-export const onlyKey = (key: Key): KeySpan => ({ start: key, end: successor(key) })
 
 /** The expiry time of a value, in milliseconds since 1970. */
 export const expiryField = { expiresMillis: Schema.optionalKey(Schema.Number) }

@@ -6,7 +6,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { Collection } from "../../data/collections/base/Collection.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, onlyKey } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
@@ -26,7 +26,7 @@ import { Controls } from "../../work/jobs/types/ControlTypes.ts"
 import { Group, JobRef } from "../../work/jobs/types/JobSchemas.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
+import { type Layout, type Line, storedValue as value, wholeValue } from "./Layout.ts"
 
 const optionalCount = Schema.optionalKey(Schema.Int)
 const optionalMillis = Schema.optionalKey(Schema.Finite)

@@ -3,7 +3,7 @@
  * indexes are not exported. An import computes them, so you can add, change and remove lines.
  */
 import * as Schema from "effect/Schema"
-import type { Key, Part } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, onlyKey, type Part } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
 import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
@@ -26,9 +26,7 @@ import {
   expiryPart,
   type Layout,
   type Line,
-  onlyKey,
   stampOf,
-  keysWithin,
   storedValue as value,
   wholeValue
 } from "./Layout.ts"

@@ -4,7 +4,7 @@
  * stores.
  */
 import * as Schema from "effect/Schema"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, onlyKey } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
@@ -15,9 +15,7 @@ import {
   expiryPart,
   type Layout,
   type Line,
-  onlyKey,
   stampOf,
-  keysWithin,
   storedValue as value,
   wholeValue
 } from "./Layout.ts"

@@ -17,7 +17,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
-import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { claimOf } from "../../core/MoveCells.ts"
@@ -51,8 +51,6 @@ export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key
 /** Returns the key under which step 4 writes a record. For a cleanup action that is its staged key. */
 export const stagedKey = (key: Key): Key => (key.startsWith(prefixes.cleanup) ? restoreMarker + key : key)
 
-const keysBelow = (start: Key): Range => ({ start, end: prefixEnd(start) })
-
 /** Returns the ranges of all keys that begin with none of the prefixes. */
 const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
   const sorted = [...excluded].sort()
@@ -73,7 +71,7 @@ const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(
  * release.
  */
 export const deletedRanges = [
-  keysBelow(prefixes.exists),
+  keysWithin(prefixes.exists),
   staged,
   ...allKeysExcept([restoreMarker, moves, ...auditPrefixes])
 ]
@@ -238,7 +236,7 @@ export class Restorer {
   get cleanUp(): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
-      const { end } = keysBelow(prefixes.cleanup)
+      const { end } = keysWithin(prefixes.cleanup)
       for (let start = prefixes.cleanup; ;) {
         const [action] = yield* this.step("cleanup", (tx) => tx.range({ start, end, limit: 1 }))
         if (action === undefined) break

@@ -8,7 +8,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import { type Key, successor } from "../../core/keys/Key.ts"
+import { type Key, onlyKey } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
@@ -30,7 +30,7 @@ import * as Operation from "../../stm/run/Operation.ts"
 export const failing = (queue: string): Effect.Effect<number, StoreError, Store> =>
   Operation.make(Store, "inspect.failing", (tx) => {
     const { failingCounter } = new JobCells(queue)
-    const [counter] = tx.peek({ start: failingCounter, end: successor(failingCounter) })
+    const [counter] = tx.peek(onlyKey(failingCounter))
     return counter === undefined ? 0 : (toCounter(counter.value) ?? 0)
   })
 

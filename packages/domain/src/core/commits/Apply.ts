@@ -43,7 +43,7 @@ import type {
   TooOld,
   Write
 } from "./Commit.ts"
-import { type Key, prefixEnd } from "../keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
 import { CellsInBatch } from "./CellsInBatch.ts"
 import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
@@ -112,7 +112,7 @@ export interface Needs {
    * The ranges that are deleted, taken from or checked. A checked range is read only if the store has forgotten the
    * commits since its version.
    */
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
+  readonly ranges: ReadonlyArray<KeySpan>
   readonly clients: ReadonlyArray<string>
 }
 
@@ -125,7 +125,7 @@ export interface Needs {
  */
 export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
   const keys = new Set<Key>()
-  const ranges: Array<{ readonly start: Key; readonly end: Key }> = []
+  const ranges: Array<KeySpan> = []
   const clients = new Set<string>()
   for (const request of batch) {
     if (request.id !== undefined) clients.add(request.id.client)

@@ -7,7 +7,7 @@
  */
 import type { Write } from "./Commit.ts"
 import { type Channel, channelOf, everything, prefixOf } from "../keys/Channels.ts"
-import { prefixEnd, type Key } from "../keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
@@ -26,11 +26,6 @@ export const priorityPrefixOf = (user: string | undefined): Key => SystemKeys.sh
 /** The prefix of the read sets of administrators, and of processes that use the store without a server. */
 export const priorityPrefix: Key = priorityPrefixOf(undefined)
 
-interface Span {
-  readonly start: Key
-  readonly end: Key
-}
-
 /**
  * Weft's own cells, such as those of locks, are never widened. Neighbouring cells there belong to transactions that
  * have nothing to do with each other.
@@ -40,7 +35,7 @@ const canWiden = (channel: Channel): boolean => channel !== everything && !Syste
 /** A set of keys and ranges. It may cover more keys than were added, but only of the same collections. */
 export class Footprint {
   private keys = new Set<Key>()
-  private ranges: Array<Span> = []
+  private ranges: Array<KeySpan> = []
   /** Whether no collection is left to widen. Further keys and ranges are then left out. */
   private isFull = false
   /** Covers all keys. */
@@ -51,12 +46,12 @@ export class Footprint {
    */
   isTurn = false
 
-  static ofTurn(spots: Iterable<Span>): Footprint {
+  static ofTurn(spots: Iterable<KeySpan>): Footprint {
     return Object.assign(new Footprint(), { isTurn: true, ranges: [...spots].slice(0, maxFootprintKeys) })
   }
 
   /** Returns a range in which one of the writes changes a single key. */
-  rangeWith(writes: ReadonlyArray<Write>): Span | undefined {
+  rangeWith(writes: ReadonlyArray<Write>): KeySpan | undefined {
     return this.ranges.find(({ end, start }) =>
       writes.some((each) => "key" in each && start <= each.key && each.key < end)
     )

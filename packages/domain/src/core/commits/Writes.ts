@@ -3,7 +3,7 @@
  * how large they are, whether they may write in a range.
  */
 import type { CommitRequest, Count, Entry, KeyChange, RangeCheck, Refused, Take, Taken, Write } from "./Commit.ts"
-import { prefixEnd, type Key } from "../keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "../keys/Key.ts"
 import { stampBytes } from "../keys/KeyCodec.ts"
 import { toCounter, type Value } from "../values/Value.ts"
 import type { Version } from "./Version.ts"
@@ -99,7 +99,7 @@ export const sourceOf = ({ from, suffix, to }: Omit<Take, "_tag" | "limit">, key
   to === undefined ? key : from + key.slice(to.length, key.length - suffix.length)
 
 /** The ranges in which a take may write. */
-export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<{ readonly start: Key; readonly end: Key }> =>
+export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<KeySpan> =>
   (to === undefined ? [from] : [from, to]).map((start) => ({ start, end: prefixEnd(start) }))
 
 /** The ranges in which a write may change any key. */

@@ -79,6 +79,18 @@ export const prefixEnd = (prefix: Key): Key => {
 /** The lowest key above `key`. */
 export const successor = (key: Key): Key => key + "\0"
 
+/** Keys from `start` to before `end`. */
+export interface KeySpan {
+  readonly start: Key
+  readonly end: Key
+}
+
+/** All keys that begin with `prefix`. */
+export const keysWithin = (prefix: Key): KeySpan => ({ start: prefix, end: prefixEnd(prefix) })
+
+/** A single key. */
+export const onlyKey = (key: Key): KeySpan => ({ start: key, end: successor(key) })
+
 /** Converts a key to bytes. */
 export const toBytes = (key: Key): Uint8Array => {
   const bytes = new Uint8Array(key.length)

@@ -2,18 +2,13 @@
  * A set of keys, kept as disjoint ranges. Adjacent ranges are merged. Each call costs O(log n). Journals and caches use
  * it to remember which parts of the key space they have deleted or read.
  */
-import type { Key } from "./Key.ts"
+import type { Key, KeySpan } from "./Key.ts"
 import { OrderedKeys } from "./OrderedKeys.ts"
 
-interface KeyRange {
-  readonly start: Key
-  readonly end: Key
-}
-
 export class KeyRanges {
-  private readonly byStart = new OrderedKeys<KeyRange>()
+  private readonly byStart = new OrderedKeys<KeySpan>()
 
-  constructor(ranges: ReadonlyArray<KeyRange> = []) {
+  constructor(ranges: ReadonlyArray<KeySpan> = []) {
     for (const { end, start } of ranges) this.add(start, end)
   }
 
@@ -22,8 +17,8 @@ export class KeyRanges {
   }
 
   /** The last range that begins before `key`. */
-  before(key: Key): KeyRange | undefined {
-    let found: KeyRange | undefined
+  before(key: Key): KeySpan | undefined {
+    let found: KeySpan | undefined
     this.byStart.forEachReverse("", key, (range) => {
       found = range
       return false
@@ -32,18 +27,18 @@ export class KeyRanges {
   }
 
   /** The first range that begins in [start, end). */
-  first(start: Key, end: Key): KeyRange | undefined {
+  first(start: Key, end: Key): KeySpan | undefined {
     return this.byStart.first(start, end)
   }
 
   /** The range that contains `key`. */
-  find(key: Key): KeyRange | undefined {
+  find(key: Key): KeySpan | undefined {
     const found = this.before(`${key}\0`)
     return found !== undefined && key < found.end ? found : undefined
   }
 
   /** The range that contains the keys just before `end`. */
-  findBefore(end: Key): KeyRange | undefined {
+  findBefore(end: Key): KeySpan | undefined {
     const found = this.before(end)
     return found !== undefined && end <= found.end ? found : undefined
   }

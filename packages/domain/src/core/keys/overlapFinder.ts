@@ -1,12 +1,12 @@
 /** Finds a range that overlaps another one, among many. Pure. */
-import type { Key } from "./Key.ts"
+import type { Key, KeySpan } from "./Key.ts"
 import { RangeMap } from "./RangeMap.ts"
 
 /** Looking at each range costs less than building a tree, up to so many ranges or searches. */
 const maxScanned = 16
 
 /** Returns a function that finds one of the ranges with a key of [start, end). */
-export const overlapFinder = <R extends { readonly start: Key; readonly end: Key }>(ranges: ReadonlyArray<R>) => {
+export const overlapFinder = <R extends KeySpan>(ranges: ReadonlyArray<R>) => {
   let searches = 0
   let tree: RangeMap<R> | undefined
   return (start: Key, end: Key): R | undefined => {

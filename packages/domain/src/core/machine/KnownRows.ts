@@ -8,7 +8,7 @@
  */
 import type { Entry, Range } from "../commits/Commit.ts"
 import { readPartOf } from "../commits/Reads.ts"
-import type { Key } from "../keys/Key.ts"
+import type { Key, KeySpan } from "../keys/Key.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { OrderedKeys } from "../keys/OrderedKeys.ts"
 
@@ -56,7 +56,7 @@ export class KnownRows {
   }
 
   /** The first unknown part of a range, in its direction. */
-  firstUnknownPart({ end, reverse, start }: Range): { readonly start: Key; readonly end: Key } {
+  firstUnknownPart({ end, reverse, start }: Range): KeySpan {
     if (reverse === true) {
       const to = this.knownRanges.findBefore(end)?.start ?? end
       const from = this.knownRanges.before(to)?.end ?? start

@@ -19,7 +19,7 @@
  * | `ada:name` | a server, for a client of Ada's | administrators |
  * | any other | an administrator, or a process without a server | administrators |
  */
-import { type Key, prefixEnd } from "../keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "../keys/Key.ts"
 import { encodePart, encodeStringPrefix } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import type { NodeMode } from "../locks/LockRules.ts"
@@ -67,7 +67,7 @@ export const userOf = (sid: string): string | undefined => userBefore("/", sid)
 export const clientUserOf = (sid: string): string | undefined => userBefore(":", sid)
 
 /** Returns the cells with one of the `prefixes` that a user reaches. An administrator reaches all. */
-export const rangeOf = (prefix: Key, user: string | undefined): { readonly start: Key; readonly end: Key } => {
+export const rangeOf = (prefix: Key, user: string | undefined): KeySpan => {
   const start = user === undefined ? prefix : prefix + encodeStringPrefix(ownPrefix(user))
   return { start, end: prefixEnd(start) }
 }

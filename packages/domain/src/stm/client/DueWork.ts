@@ -12,7 +12,7 @@ import { endsWaits } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { isTestClock } from "../../backend/time/StoreClock.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import { type Alarm, Alarms } from "./Alarms.ts"
 
@@ -116,7 +116,7 @@ export class DueWork {
   }
 
   /** Forgets the chores whose keys are in a range. */
-  cancel({ end, start }: { readonly start: Key; readonly end: Key }): void {
+  cancel({ end, start }: KeySpan): void {
     for (const [key, { alarm, alarms }] of this.entries) {
       if (key < start || key >= end) continue
       this.entries.delete(key)

@@ -15,7 +15,7 @@ import type {
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { makeCell } from "../../core/commits/shortLived.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
@@ -207,7 +207,7 @@ export const dependencyOf = (entry: JournalEntry): PendingCommit | undefined =>
   entry.dependsOn as PendingCommit | undefined
 
 /** A key or range that an attempt read and a local commit overwrites. */
-export type Overwritten = { readonly key: Key } | { readonly start: Key; readonly end: Key }
+export type Overwritten = { readonly key: Key } | KeySpan
 
 export const overwrittenBy = (where: Overwritten): OutdatedRead =>
   "key" in where

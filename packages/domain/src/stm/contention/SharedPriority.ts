@@ -25,7 +25,7 @@ import { fromValue, priorityPrefixOf, type Footprint } from "../../core/commits/
 import { Journal } from "../../core/commits/Journal.ts"
 import { noReads, type Reads } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "../../core/keys/Key.ts"
 import { placeholderStamp, stampBytes } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
@@ -57,7 +57,7 @@ export class SharedPriority {
   private readonly localPriority: LocalPriority
   /** Commits a journal. Returns the version of the commit, or `undefined` after a conflict. */
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
-  private readonly cells: { readonly start: Key; readonly end: Key }
+  private readonly cells: KeySpan
   private seen = new Map<Key, SeenCell>()
   /** The turns that other processes have or want by a cell. */
   private foreignTurns: ReadonlyArray<Footprint> = []

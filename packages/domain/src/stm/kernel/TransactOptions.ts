@@ -7,7 +7,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Schedule from "effect/Schedule"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Participant } from "./Participant.ts"
 
@@ -61,7 +61,7 @@ export interface Conflict {
    */
   readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
   /** Ranges in which another transaction wrote or deleted something. */
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
+  readonly ranges: ReadonlyArray<KeySpan>
   /** The attempt that has lost, counted from 1. Only attempts with a conflict count, since the last `Tx.retry`. */
   readonly attempt: number
   /** Milliseconds since the first attempt failed. */

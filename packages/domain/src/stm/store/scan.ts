@@ -17,7 +17,7 @@ import type { Reads } from "../../backend/patientReads.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Change, Entry, KeyChange } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Key, successor } from "../../core/keys/Key.ts"
+import { type Key, type KeySpan, successor } from "../../core/keys/Key.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { limitsOf } from "../kernel/refusals.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
@@ -37,12 +37,6 @@ export const pageItems = 1024
 export const nextPageLength = (tx: TxView, page: ReadonlyArray<Item>): number => {
   const bytes = page.reduce((sum, { value }) => sum + value.size, 0)
   return bytes < limitsOf(tx).requestBytes / 4 ? 2 * page.length : page.length
-}
-
-/** Keys from `start` to before `end`. */
-export interface KeySpan {
-  readonly start: Key
-  readonly end: Key
 }
 
 export interface Page {

@@ -4,7 +4,7 @@
  *
  * For each changed key, a commit costs one map lookup and O(log n) comparisons with the n ranges that are waited for.
  */
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { WakeFilter } from "../kernel/Attempt.ts"
@@ -12,7 +12,7 @@ import type { WakeFilter } from "../kernel/Attempt.ts"
 /** A waiting transaction. */
 export interface Waiter {
   readonly keys: ReadonlyArray<Key>
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
+  readonly ranges: ReadonlyArray<KeySpan>
   /** Version of its snapshot. Commits up to here don't wake it. */
   readonly version: Version
   readonly wakes?: WakeFilter | undefined

@@ -2,9 +2,9 @@
 import type { Entry, Range, ReadReply, Write } from "../../../src/core/commits/Commit.ts"
 import type { Reads } from "../../../src/core/commits/Reads.ts"
 import type { Version } from "../../../src/core/commits/Version.ts"
+import type { KeySpan } from "../../../src/core/keys/Key.ts"
 import { Machine } from "../../../src/core/machine/Machine.ts"
 import { Value } from "../../../src/core/values/Value.ts"
-import type { KeySpan } from "../../../src/stm/store/scan.ts"
 import type { Prng } from "../../../testing/Prng.ts"
 import { number } from "../support.ts"
 

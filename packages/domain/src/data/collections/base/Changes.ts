@@ -10,7 +10,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../../core/commits/Commit.ts"
 import type { Version } from "../../../core/commits/Version.ts"
-import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { type Key, type KeySpan, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { toCounter, type Value } from "../../../core/values/Value.ts"
 import { expiryOf, isExpired } from "../../../core/values/ValueMetadata.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
@@ -210,7 +210,7 @@ const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...reco
  */
 export const commits = <C>(
   base: Collection<any>,
-  ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>,
+  ranges: ReadonlyArray<KeySpan>,
   options: Options | undefined,
   changesOf: (
     record: CommitRecord,

@@ -4,7 +4,7 @@
  * They are among the queue's own cells, and a job is stored as a plain value of the queue's Schema. So `Migrations`
  * checks, rewrites and drops these jobs like all others.
  */
-import type { Key } from "../../../core/keys/Key.ts"
+import type { Key, KeySpan } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { decode } from "../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -46,7 +46,7 @@ export class OutboxCells {
   }
 
   /** Returns the range of the jobs for one partition. In ASCII, "." follows "-". */
-  rangeTo(target: number): { readonly start: Key; readonly end: Key } {
+  rangeTo(target: number): KeySpan {
     return { start: this.keyOf(`to-${target}-`), end: this.keyOf(`to-${target}.`) }
   }
 
