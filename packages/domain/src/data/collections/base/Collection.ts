@@ -13,7 +13,7 @@ import { millisOf, millisOption } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import type { CommitRecord } from "../../../core/commits/Commit.ts"
-import { type Key, successor } from "../../../core/keys/Key.ts"
+import { type Key, type KeySpan, successor } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { typeId } from "../../../core/typeId.ts"
 import { Value } from "../../../core/values/Value.ts"
@@ -30,24 +30,11 @@ import { newerReads } from "../../schema/newerValues.ts"
 import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
 import { addFenceCheck, readWithFence } from "../../../stm/run/writeFences.ts"
 import { noteExpiredRead } from "../../../stm/store/expiredReads.ts"
-import type { KeySpan } from "../../../stm/store/scan.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { FirstReads, Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../stm/run/Operation.ts"
-
-/** Options of all collections. */
-export interface Options<Id> {
-  /** The store of the collection: `Store` (default), or a class made by `Store.named`. */
-  readonly store?: StoreKey<Id> | undefined
-  /**
-   * How long a value lives after it was set, by the store's clock if the store has one. A single `set` can
-   * override it. Default: forever. A change applies to values that are set from then on. The others keep their expiry
-   * time, or stay without one, also when they are updated.
-   */
-  readonly timeToLive?: Duration.Input | undefined
-}
 
 /** Options of a single `set`. */
 export interface SetOptions {
