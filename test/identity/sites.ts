@@ -98,7 +98,7 @@ export const postgres = Effect.gen(function* () {
     original: at(server),
     fresh: Effect.map(Postgres.serverOf(), at),
     copy: Effect.map(cloneOfPostgres(server), at),
-    empty: Postgres.ask(server, "truncate weft.stores, weft.cells, weft.log, weft.clients, weft.marks"),
+    empty: Postgres.ask(server, "truncate weft.stores, weft.cells, weft.log, weft.clients, weft.crash_sentinels"),
     stop: Effect.promise(() => server.crash())
   }
 })

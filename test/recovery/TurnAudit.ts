@@ -39,13 +39,13 @@ export class TurnAudit {
       Effect.suspend(() => {
         const ticket = request.turn && this.ask(request.turn)
         return Effect.tap(store.read(request), ({ hasTurn }) =>
-          Effect.sync(() => ticket && (hasTurn === true ? this.grant(ticket) : this.end(ticket.client, ticket.slot)))
+          Effect.sync(() => ticket && (hasTurn === true ? this.grant(ticket) : this.end(ticket.client, ticket.turnNumber)))
         )
       })
     const commit: Store["commit"] = (requests) =>
       Effect.suspend(() => {
         const mustFail = requests.map((request) => this.writesIntoForeignTurn(request))
-        for (const { id, turn, turnSlot } of requests) if (turn === "ends") this.end(id!.client, turnSlot)
+        for (const { id, turn, turnNumber } of requests) if (turn === "ends") this.end(id!.client, turnNumber)
         return Effect.tap(store.commit(requests), (replies) =>
           Effect.sync(() => {
             if (replies.some(({ _tag }, i) => _tag === "Committed" && mustFail[i])) this.note("a write ignores a turn")
@@ -65,12 +65,12 @@ export class TurnAudit {
     return (this.tickets = this.tickets.filter((ticket) => !isOver(ticket)))
   }
 
-  private end(client: string, slot = 0): void {
-    this.tickets = this.current().filter((ticket) => ticket.client !== client || (ticket.slot ?? 0) !== slot)
+  private end(client: string, turnNumber = 0): void {
+    this.tickets = this.current().filter((ticket) => ticket.client !== client || (ticket.turnNumber ?? 0) !== turnNumber)
   }
 
   private ask(request: TurnRequest): Ticket | undefined {
-    this.end(request.client, request.slot)
+    this.end(request.client, request.turnNumber)
     if (request.keys.length === 0) return undefined
     const ticket = { ...request, isHeld: false, expiresAt: this.sim.elapsedMillis + maxTurnWaitMillis }
     this.asked++

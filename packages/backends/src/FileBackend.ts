@@ -224,7 +224,7 @@ export const replace = <A, E, R>(
     const result = yield* Effect.acquireUseRelease(
       Scope.make(),
       Effect.fnUntraced(function* (scope) {
-        const backend = yield* Scope.provide(make({ ...options, path: replacement.part }), scope)
+        const backend = yield* Scope.provide(make({ ...options, path: replacement.tempFile }), scope)
         const filled = yield* Effect.provideService(fill, Backend, backend)
         // The new store must be in a later epoch than the one that it replaces, whose commits may be lost.
         const lost = yield* attempt(() => replacement.lostVersion())

@@ -211,7 +211,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const inboxFronts = new InboxFronts(server, store.schema, namespace)
-  const send: typeof store.read = (request, wanted) => inboxFronts.read(request, (parts) => store.read(parts, wanted))
+  const send: typeof store.read = (request, wanted) => inboxFronts.read(request, (split) => store.read(split, wanted))
   const read = yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls })
   const changes = yield* ChangeReader.make(changeSource(store, notifier))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
@@ -247,7 +247,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
           ...relay,
           namespace,
           queue,
-          ranges: () => inboxFronts.partsOf(InboxCells.rangeOf(queue, "waiting"))
+          ranges: () => inboxFronts.subrangesOf(InboxCells.rangeOf(queue, "waiting"))
         })
     },
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })

@@ -50,10 +50,10 @@ export interface DriverOptions {
   /** The same limit in bytes. Default 16 MiB. */
   readonly maxResultBytes?: number
   /**
-   * Most rounds of work in one cycle. A cycle also ends after a tenth of a tick, so that other callbacks can run.
+   * Most iterations in one cycle. A cycle also ends after a tenth of a tick, so that other callbacks can run.
    * Default 8.
    */
-  readonly maxRounds?: number
+  readonly maxIterations?: number
 }
 
 const outcomeUnknown = { _tag: "Unknown" } as const
@@ -95,7 +95,7 @@ export class Driver {
   private readonly disk: Disk
   private readonly results: Results
   private readonly requests: OpenRequests
-  private readonly maxRounds: number
+  private readonly maxIterations: number
   private readonly chunkBytes: number
   private readonly inbox = new Outbox<Types.Input>()
   /** A cycle, as a function for `defer`. */
@@ -112,7 +112,7 @@ export class Driver {
     const { restored } = storage
     checkOptions(raft, storage.limits)
     this.options = options
-    this.maxRounds = options.maxRounds ?? 8
+    this.maxIterations = options.maxIterations ?? 8
     this.chunkBytes = raft.limits?.snapshotChunkBytes ?? Types.defaultLimits.snapshotChunkBytes
     this.requests = new OpenRequests(raft.limits?.requestTicks ?? Types.defaultLimits.requestTicks)
     this.results = new Results(options.maxResults ?? 4096, options.maxResultBytes ?? 16 * 1024 * 1024)
@@ -263,15 +263,14 @@ export class Driver {
   }
 
   /**
-   * Runs one cycle: passes the inputs to the core, and does its work in rounds, until none is left or a limit is
-   * reached.
+   * Runs one cycle: passes the inputs to the core, and does its work, until none is left or a limit is reached.
    */
   private runCycle(): void {
     if (this.hasEnded) return
     try {
       const until = this.takeInputs() + maxCycleTicks
-      for (let rounds = 0; !this.hasEnded && (!this.inbox.isEmpty || this.raft.hasWork()); rounds++) {
-        if (rounds > 0 && (rounds === this.maxRounds || this.options.clock.ticks() > until))
+      for (let iterations = 0; !this.hasEnded && (!this.inbox.isEmpty || this.raft.hasWork()); iterations++) {
+        if (iterations > 0 && (iterations === this.maxIterations || this.options.clock.ticks() > until))
           return this.options.defer(this.cycle)
         // The callback of a finished request may have made new requests. They need not wait for the next cycle.
         if (!this.inbox.isEmpty) this.takeInputs()

@@ -155,7 +155,8 @@ export const recover: (options: Options) => Effect.Effect<Report, RaftError | Lo
     }
     const address = yield* checkOthers(options, raft, lineage)
     const replica = yield* applyLog(options, raft, storage)
-    // The log may end amid a long command that was split into parts. A no-op makes the replica drop those parts.
+    // The log may end amid a long command that was split into fragments. A no-op makes the replica drop those
+    // fragments.
     replica.apply(makeEntry(lastIndex + 1, term, "noop", noData))
     const applied = lastCommand && replica.apply(makeEntry(lastIndex + 2, term, "command", lastCommand()))
     if (applied?._tag === "Failed") return yield* refuse(id, applied.message)

@@ -23,7 +23,7 @@ import { inRealTime } from "./node/NodeRequests.ts"
 import * as LogStorage from "./LogStorage.ts"
 
 export interface SqliteLogOptions {
-  /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-mark` are created next to it. */
+  /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
   readonly path: string
   readonly limits?: Partial<LogStorage.StorageLimits>
   /** How long `layer` waits for the last writes at the end of its scope, in milliseconds. Default 10,000. */

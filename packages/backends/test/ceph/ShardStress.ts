@@ -3,7 +3,7 @@
  * and dropped. The processes pause, die and lose responses at their calls to Ceph. Pauses are counted in commits.
  *
  * The law: each read returns exactly the commits up to its version, among them all that were acknowledged before it.
- * After the faults, the flushes go on, each mark counts its cells, and no shard stays too large or empty.
+ * After the faults, the flushes go on, each header counts its cells, and no shard stays too large or empty.
  *
  * The seed chooses the requests and the faults. The order of Ceph's responses differs from run to run.
  */

@@ -11,9 +11,9 @@ import * as CephBackend from "../../src/CephBackend.ts"
 import { locking } from "../../src/internal/ceph/Cluster.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { decodeHead } from "../../src/internal/ceph/headCodec.ts"
-import { headName, markName } from "../../src/internal/ceph/omapKeys.ts"
+import { headName, shardHeaderName } from "../../src/internal/ceph/omapKeys.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
-import { decodeMark } from "../../src/internal/ceph/shardCodec.ts"
+import { decodeShardHeader } from "../../src/internal/ceph/shardCodec.ts"
 import { client } from "../file/support.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { clientOf, idle, keyAt, objectsOf, pause, readOf, sets } from "./support.ts"
@@ -26,7 +26,7 @@ const small = { shardCells: 5000 }
 
 const rows = DMap.make("rows", { key: Schema.Int, value: Schema.String })
 
-/** Keeps reading the marks, for the most cells that a shard has. A shard keeps that size while its split copies it. */
+/** Polls the headers, for the most cells that a shard has. A shard keeps that size while its split copies it. */
 const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const { cluster } = yield* objectsOf(options)
   const entryOf = async (object: string, name: string) => {
@@ -37,8 +37,8 @@ const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const look = Effect.promise(async () => {
     const head = await entryOf(HeadObject.object, headName)
     if (head === undefined) return
-    const marks = await Promise.all(decodeHead(head).shards.map(({ object }) => entryOf(object, markName)))
-    largest.cells = Math.max(largest.cells, ...marks.map((mark) => decodeMark(mark).cells))
+    const headers = await Promise.all(decodeHead(head).shards.map(({ object }) => entryOf(object, shardHeaderName)))
+    largest.cells = Math.max(largest.cells, ...headers.map((header) => decodeShardHeader(header).cells))
   })
   yield* Effect.forkScoped(Effect.forever(Effect.delay(Effect.uninterruptible(look), 20)))
   return largest

@@ -7,7 +7,7 @@ import * as CephBackend from "../../src/CephBackend.ts"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
 import { indexNamesOf, indexPrefix } from "../../src/internal/ceph/omapKeys.ts"
-import { decodeMark } from "../../src/internal/ceph/shardCodec.ts"
+import { decodeShardHeader } from "../../src/internal/ceph/shardCodec.ts"
 import { client, value } from "../file/support.ts"
 import { untilTrue } from "../services/kit.ts"
 
@@ -42,16 +42,16 @@ export const readOf = ({ localState, logReader, shards }: CephStore, request: Re
 /** Waits for the flush in progress, with its splits and drops. */
 export const flushOf = async (store: CephStore): Promise<void> => store["flusher"]["running"]
 
-/** Returns the number of cells of a small shard. Fails unless its mark and its index agree with the cells. */
+/** Returns the number of cells of a small shard. Fails unless its header and its index agree with the cells. */
 export const countCells = async (cluster: Cluster, object: string): Promise<number> => {
   const found = await cluster.read(object, [{ after: "", max: 1024 }], locking.wait)
   assert.ok(typeof found !== "number", `${object} can be read`)
-  const [mark, ...entries] = found[0]!.entries
+  const [header, ...entries] = found[0]!.entries
   const cells = entries.filter(([name]) => !name.startsWith(indexPrefix))
   const index = entries.map(([name]) => name).filter((name) => name.startsWith(indexPrefix))
   assert.deepStrictEqual(index, indexNamesOf(cells.map(([name]) => name)).toReversed())
   const bytes = cells.reduce((sum, [name, cell]) => sum + name.length + cell.length, 0)
-  assert.include(decodeMark(mark![1]), { cells: cells.length, bytes })
+  assert.include(decodeShardHeader(header![1]), { cells: cells.length, bytes })
   return cells.length
 }
 

@@ -14,7 +14,7 @@ import * as FileBackend from "../../src/FileBackend.ts"
 import { fill, inDirectory, using } from "./inDirectory.ts"
 import { Database } from "../../src/internal/file/Database.ts"
 import { Presence } from "../../src/internal/file/Presence.ts"
-import { newPartEnd } from "../../src/internal/file/maintenance/unfinishedCopies.ts"
+import { newTempSuffix } from "../../src/internal/file/maintenance/unfinishedCopies.ts"
 import { client, contents, opened, value } from "./support.ts"
 
 const backupOf = (file: string) =>
@@ -87,11 +87,11 @@ describe("replacing a file", () => {
   inDirectory("removes what a killed process has left", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 1)
-      const script = `const { newPartEnd } = await import(process.argv[1]); console.log(newPartEnd())`
+      const script = `const { newTempSuffix } = await import(process.argv[1]); console.log(newTempSuffix())`
       const module = new URL("../../src/internal/file/maintenance/unfinishedCopies.ts", import.meta.url).href
       const dead = spawnSync(process.execPath, ["--input-type=module", "-e", script, module], { encoding: "utf8" })
       const left = file + dead.stdout.trim()
-      const others = [`${file}${newPartEnd()}`, `${file}.old.part`, `${file}.a-b-1-c.part`]
+      const others = [`${file}${newTempSuffix()}`, `${file}.old.part`, `${file}.a-b-1-c.part`]
       for (const name of [left, `${left}-journal`, ...others]) fs.writeFileSync(name, "unfinished")
       yield* restore(file, yield* backupOf(file))
       assert.sameMembers(

@@ -17,8 +17,8 @@ const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBacke
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))
       // As a crash does.
-      const loseMarks = Effect.promise(() => server().ask("delete from weft.marks"))
-      return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(loseMarks, layer())) }
+      const loseSentinels = Effect.promise(() => server().ask("delete from weft.crash_sentinels"))
+      return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(loseSentinels, layer())) }
     }
   })
 

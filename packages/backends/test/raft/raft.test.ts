@@ -330,7 +330,7 @@ describe("the store on Raft", () => {
       const first = raft.steady({ nodes: 3, directory })
       yield* Effect.scoped(Effect.flatMap(first, ([a]) => client(Context.get(a!, Backend)).set("k", "kept")))
       for (const lost of ["b", "c"]) {
-        for (const end of ["", "-wal", "-mark"]) {
+        for (const end of ["", "-wal", "-ack"]) {
           fs.rmSync(log(lost) + end, { force: true })
           if (fs.existsSync(log("a") + end)) fs.copyFileSync(log("a") + end, log(lost) + end)
         }

@@ -62,7 +62,7 @@ const hangSync: Fault = async (context) => {
 }
 
 const logFiles = ({ log }: Member): ReadonlyArray<string> =>
-  [log, `${log}-wal`, `${log}-mark`].filter((file) => fs.existsSync(file))
+  [log, `${log}-wal`, `${log}-ack`].filter((file) => fs.existsSync(file))
 
 /** Flips some bits of a file. */
 const corruption = (file: string, prng: Prng): void => {

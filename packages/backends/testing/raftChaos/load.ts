@@ -157,12 +157,12 @@ export class Load {
   }
 
   private subject(kind: keyof typeof makers): Subject {
-    const slot = `${kind}${this.prng.below(objectsAtOnce)}`
-    const known = this.current.get(slot)
+    const key = `${kind}${this.prng.below(objectsAtOnce)}`
+    const known = this.current.get(key)
     if (known !== undefined && known.operations++ < operationsPerObject) return known.subject
     const subject = makers[kind](`${kind}${this.subjects.length}`, this.prng, () => this.transactions.value())
     this.subjects.push(subject)
-    this.current.set(slot, { subject, operations: 1 })
+    this.current.set(key, { subject, operations: 1 })
     return subject
   }
 

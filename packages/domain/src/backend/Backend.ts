@@ -72,8 +72,8 @@ export interface Capabilities {
    */
   readonly maxQueueMillis?: number | undefined
   /**
-   * The user to whose rights a server restricts this store. The process then reaches only the sessions and priority marks
-   * of that user. `undefined`: it may do everything.
+   * The user to whose rights a server restricts this store. The process then reaches only the sessions and priority
+   * cells of that user. `undefined`: it may do everything.
    */
   readonly user?: string | undefined
   /**

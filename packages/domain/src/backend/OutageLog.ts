@@ -15,16 +15,16 @@ import { hasCode, isOutage } from "./errors.ts"
  * Time between two probes, in milliseconds. It is longer than the longest backoff in `Outages.ts`, so every caller that
  * still fails has reported a failure in this time.
  */
-const roundMillis = 1_500
+const probeMillis = 1_500
 
 /**
- * A probe is late if it has no answer after another `roundMillis`. That time is slept in this many steps, so that a
+ * A probe is late if it has no answer after another `probeMillis`. That time is slept in this many steps, so that a
  * block of this process's own event loop does not count as the store's delay.
  */
-const stepsPerRound = 6
+const stepsPerProbe = 6
 
 /** If the store answers so many probes in a row while failures go on, these concern only some calls. */
-const steadyRounds = 3
+const steadyProbes = 3
 
 export interface Options {
   /** What is away, in messages: "the store". */
@@ -43,7 +43,7 @@ export interface Options {
  * - `suspect`: probes run, and nothing is logged yet.
  * - `failing`: the warning is logged.
  * - `down`: a probe has failed, too.
- * - `partial`: the store has answered for `steadyRounds`, and some calls still fail.
+ * - `partial`: the store has answered `steadyProbes` probes, and some calls still fail.
  */
 type State = "calm" | "suspect" | "failing" | "down" | "partial"
 
@@ -54,7 +54,7 @@ export class OutageLog {
   isDown = false
   private readonly fork: Options["fork"]
   private state: State = "calm"
-  private hasFailedInRound = false
+  private hasFailedSinceProbe = false
   /** Probes in a row that were answered in time. */
   private answered = 0
   /** The message of the last failure. */
@@ -77,10 +77,10 @@ export class OutageLog {
 
   /**
    * Reports that an attempt has failed, and that the call will be sent again. This is logged if a probe fails, too, or
-   * if such failures go on for `steadyRounds`.
+   * if such failures go on for `steadyProbes` probes.
    */
   attemptFailed(why: string): void {
-    this.hasFailedInRound = this.state !== "calm"
+    this.hasFailedSinceProbe = this.state !== "calm"
     this.why = why
     this.suspect(why)
   }
@@ -102,7 +102,7 @@ export class OutageLog {
   private watch(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (;;) {
-        yield* Effect.sleep(roundMillis)
+        yield* Effect.sleep(probeMillis)
         const error = yield* Effect.raceFirst(
           Effect.match(this.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
           this.noteLateProbe()
@@ -111,20 +111,20 @@ export class OutageLog {
         // An answer from another store ends no outage.
         if (hasCode(error, "OtherStore")) continue
         if (isOutage(error)) yield* this.moveTo("down")
-        else if (!this.hasFailedInRound) return yield* this.moveTo("calm")
-        else if (++this.answered === steadyRounds) yield* this.moveTo("partial")
-        this.hasFailedInRound = false
+        else if (!this.hasFailedSinceProbe) return yield* this.moveTo("calm")
+        else if (++this.answered === steadyProbes) yield* this.moveTo("partial")
+        this.hasFailedSinceProbe = false
       }
     })
   }
 
   /**
-   * Counts the store as down if the probe has no answer within `roundMillis`. It then never ends, so that the probe
+   * Counts the store as down if the probe has no answer within `probeMillis`. It then never ends, so that the probe
    * wins the race and is not interrupted: the link may only be slow.
    */
   private noteLateProbe(): Effect.Effect<never> {
     return Effect.gen({ self: this }, function* () {
-      for (let step = 0; step < stepsPerRound; step++) yield* Effect.sleep(roundMillis / stepsPerRound)
+      for (let step = 0; step < stepsPerProbe; step++) yield* Effect.sleep(probeMillis / stepsPerProbe)
       yield* this.moveTo("down")
       return yield* Effect.never
     })

@@ -50,5 +50,5 @@ export const descriptionsOf = <D>(kind: string) => {
   }
 }
 
-/** Marks backends. A backend that wraps another one with `...` keeps the mark. */
+/** Brands backends. A backend that wraps another one with `...` keeps the brand. */
 export const backendVersions = /* @__PURE__ */ descriptionsOf<true>("backend")

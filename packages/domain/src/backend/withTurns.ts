@@ -22,7 +22,7 @@ type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 interface Waiter {
   readonly client: string
   /** Tells apart the turns that one client has at the same time. */
-  readonly slot: number | undefined
+  readonly turnNumber: number | undefined
   readonly user: string | undefined
   /** Completes with `true` when the turn begins, or with `false` if the wait ends without a turn. */
   readonly answer: Deferred.Deferred<boolean>
@@ -65,7 +65,7 @@ class TurnGranter {
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
       // The turns that end with this batch. They end after the store has replied, whatever the reply is.
-      const ending = use.endedSlots.flatMap((slot) => this.queue.waiterOf(use.client, slot) ?? [])
+      const ending = use.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(use.client, turnNumber) ?? [])
       const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
           taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
@@ -76,16 +76,16 @@ class TurnGranter {
   }
 
   /**
-   * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier one in that slot.
+   * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier one of that number.
    */
-  private take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
+  private take({ client, keys, turnNumber, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
-      const earlier = this.queue.waiterOf(client, slot)
+      const earlier = this.queue.waiterOf(client, turnNumber)
       if (earlier !== undefined) this.end(earlier)
       if (keys.length === 0 || this.counts.get(user) === maxUserTurns) return Effect.succeed(false)
-      const waiter: Waiter = { client, slot, user, answer: Deferred.makeUnsafe(), timer: undefined }
+      const waiter: Waiter = { client, turnNumber, user, answer: Deferred.makeUnsafe(), timer: undefined }
       this.count(waiter, 1)
-      if (this.queue.join(client, keys, waiter, slot)) this.begin([waiter])
+      if (this.queue.join(client, keys, waiter, turnNumber)) this.begin([waiter])
       else this.endAfter(waiter, maxTurnWaitMillis)
       return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.ending(waiter))
     })
@@ -113,8 +113,8 @@ class TurnGranter {
 
   /** Ends a turn or the wait for one, and begins the turns of the waiters that it has blocked. */
   private end(waiter: Waiter): void {
-    if (this.queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
-    const begun = this.queue.leave(waiter.client, waiter.slot)
+    if (this.queue.waiterOf(waiter.client, waiter.turnNumber) !== waiter) return
+    const begun = this.queue.leave(waiter.client, waiter.turnNumber)
     this.count(waiter, -1)
     waiter.timer?.interruptUnsafe()
     this.begin(begun)

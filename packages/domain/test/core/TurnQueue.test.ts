@@ -101,9 +101,9 @@ it.for<[string, string, Partial<CommitRequest>, string | undefined]>([
 
 it.for<[ReadonlyArray<CommitRequest["turn"]>, ReturnType<typeof turnUseOf>]>([
   [[undefined], undefined],
-  [["obeys", undefined], { client: "B", endedSlots: [] }],
-  [["obeys", "ends"], { client: "B", endedSlots: [0] }],
-  [["ends", "obeys"], { client: "B", endedSlots: [0] }]
+  [["obeys", undefined], { client: "B", endedTurns: [] }],
+  [["obeys", "ends"], { client: "B", endedTurns: [0] }],
+  [["ends", "obeys"], { client: "B", endedTurns: [0] }]
 ])("a batch of %j uses turns as %j", ([turns, use]) =>
   expect(turnUseOf(turns.map((turn) => request({ turn })))).toEqual(use)
 )

@@ -192,7 +192,7 @@ describe("Outcomes", () => {
         const actual = outcomes.client(one)!
         assert.equal(actual.sequenceWatermark, sequenceWatermark)
         for (let s = Math.max(0, sequenceWatermark - 3); s < top + 3; s++) {
-          assert.equal(actual.mark(s), s < sequenceWatermark ? 0 : (known.get(s) ?? 0), `${one} ${s}`)
+          assert.equal(actual.outcomeCode(s), s < sequenceWatermark ? 0 : (known.get(s) ?? 0), `${one} ${s}`)
         }
       }
     }
@@ -203,7 +203,7 @@ describe("Outcomes", () => {
     outcomes.record("a", 20, 20, true, 1, true)
     outcomes.record("a", 5, 0, true, 1, false)
     outcomes.record("a", 30, 20, true, 2, true)
-    for (let sequence = 21; sequence < 30; sequence++) assert.equal(outcomes.client("a")!.mark(sequence), 0)
+    for (let sequence = 21; sequence < 30; sequence++) assert.equal(outcomes.client("a")!.outcomeCode(sequence), 0)
   })
 
   it("a sequence number far ahead affects only its own client", () => {
@@ -211,10 +211,10 @@ describe("Outcomes", () => {
     outcomes.record("a", 0, 0, true, 1, true)
     outcomes.record("b", 0, 0, true, 2, true)
     outcomes.record("a", 2 ** 50, 0, true, 3, true)
-    assert.equal(outcomes.client("a")!.mark(0), 0)
+    assert.equal(outcomes.client("a")!.outcomeCode(0), 0)
     assert.equal(outcomes.client("a")!.sequenceWatermark, 2 ** 50 - 63)
-    assert.equal(outcomes.client("a")!.mark(2 ** 50), 4)
-    assert.equal(outcomes.client("b")!.mark(0), 3)
+    assert.equal(outcomes.client("a")!.outcomeCode(2 ** 50), 4)
+    assert.equal(outcomes.client("b")!.outcomeCode(0), 3)
   })
 })
 
@@ -227,12 +227,12 @@ describe("Machine", () => {
       write(del(`k${i}`))
     }
     assert.equal(machine.size, 0)
-    assert.ok(machine.cells.slotCount < 5000, `${machine.cells.slotCount} slots are held for no key`)
+    assert.ok(machine.cells.keyCount < 5000, `${machine.cells.keyCount} absent keys are kept`)
     for (let i = 0; i < 5000; i++) {
       write(set("hot"))
       write(del("hot"))
     }
-    assert.ok(machine.cells.slotCount < 5000)
+    assert.ok(machine.cells.keyCount < 5000)
   })
 
   it("also limits the bytes of remembered commits, and streams a commit before it forgets it", () => {

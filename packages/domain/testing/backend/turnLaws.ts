@@ -137,20 +137,20 @@ export const turnLaws: ReadonlyArray<Law> = [
       )
   },
   {
-    name: "a client has a turn in each slot, and a batch or a read ends only those that it names",
+    name: "a client has a turn for each turn number, and a batch or a read ends only those that it names",
     skip,
     run: ({ store }) =>
       Effect.gen(function* () {
-        const slots = [0, 1, 2, maxClientTurns - 1]
+        const turnNumbers = [0, 1, 2, maxClientTurns - 1]
         const isTaken = yield* withinLease(store, ([ada, bob], key) =>
           Effect.gen(function* () {
-            const ask = (slot: number, ...keys: ReadonlyArray<Key>) =>
-              store.read({ keys: [], ranges: [], turn: { client: ada.name, slot, keys } })
-            const write = (slot: number) => ({ writes: [set(key(`${slot}`), "1")], turnSlot: slot })
-            for (const slot of slots) yield* ask(slot, key(`${slot}`))
+            const ask = (turnNumber: number, ...keys: ReadonlyArray<Key>) =>
+              store.read({ keys: [], ranges: [], turn: { client: ada.name, turnNumber, keys } })
+            const write = (turnNumber: number) => ({ writes: [set(key(`${turnNumber}`), "1")], turnNumber })
+            for (const turnNumber of turnNumbers) yield* ask(turnNumber, key(`${turnNumber}`))
             yield* ada.commit({ ...write(1), turn: "ends" }, { ...write(maxClientTurns - 1), turn: "ends" })
             yield* ask(2)
-            const replies = yield* bob.commit(...slots.map((slot) => ({ ...write(slot), turn: "obeys" as const })))
+            const replies = yield* bob.commit(...turnNumbers.map((turnNumber) => ({ ...write(turnNumber), turn: "obeys" as const })))
             return replies.map(({ _tag }) => _tag === "Conflict")
           })
         )

@@ -10,9 +10,9 @@ export const withStoreClock = Effect.fnUntraced(function* (backend: Backend["Ser
   const clock = yield* StoreClock.make("the simulated store")
   const timed = <A, E>(call: Effect.Effect<A, E>) =>
     Effect.suspend(() => {
-      const mark = clock.mark()
+      const sentMillis = clock.monotonicMillis()
       return Effect.map(call, (reply) => {
-        clock.observe(trueClock.currentTimeMillisUnsafe(), mark)
+        clock.observe(trueClock.currentTimeMillisUnsafe(), sentMillis)
         return reply
       })
     })

@@ -34,7 +34,7 @@ export interface Limits {
   /** Bytes of entries in flight to one follower. Default 4 MiB, which allows 4 GiB/s at a round trip of 1 ms. */
   readonly windowBytes: number
 
-  /** Longest entry in bytes. Longer commands are split into `part` entries. Default 128 KiB. */
+  /** Longest entry in bytes. Longer commands are split into `fragment` entries. Default 128 KiB. */
   readonly maxEntryBytes: number
   /**
    * Bytes of entries in one write to the disk. More entries are split into several writes, except if the write also

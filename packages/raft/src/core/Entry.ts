@@ -17,9 +17,9 @@ export type Index = number
 
 /**
  * The meaning of an entry.
- * - `command`: bytes for the state machine, after those of the `part` entries before it, if any.
- * - `part`: a chunk of a command longer than `maxEntryBytes`. Parts come directly before their `command`, all in one
- *   term. If another entry interrupts them, their leader was deposed, and they are ignored.
+ * - `command`: bytes for the state machine, after those of the `fragment` entries before it, if any.
+ * - `fragment`: a piece of a command longer than `maxEntryBytes`. Fragments come directly before their `command`, all
+ *   in one term. If another entry interrupts them, their leader was deposed, and they are ignored.
  * - `noop`: a leader's first entry in its term. It commits the entries of earlier terms (paper, section 8).
  * - `configuration`: bytes of `encodeConfiguration`. In force from its append, until it is truncated.
  * - `version`: switches the code version of the commands after it (8 bytes, `encodeNumber`).
@@ -29,7 +29,7 @@ export type Index = number
  */
 export type EntryKind =
   | "command"
-  | "part"
+  | "fragment"
   | "noop"
   | "configuration"
   | "version"

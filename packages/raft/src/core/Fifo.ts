@@ -3,7 +3,7 @@
  * request, because plain arrays would cost more.
  *
  * They avoid two costs of arrays in V8: setting `length` calls into the runtime, and the first push on an empty array
- * allocates 17 slots.
+ * allocates room for 17 elements.
  */
 
 /** A power of two, so that positions wrap with a bit mask. */

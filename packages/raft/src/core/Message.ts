@@ -172,7 +172,7 @@ export interface ForwardReply extends Envelope {
   readonly _tag: "ForwardReply"
   readonly requestId: number
   readonly runId: number
-  /** Index of the command (of its last part), or 0 if it was refused. Its term is `entryTerm`. */
+  /** Index of the command (of its last fragment), or 0 if it was refused. Its term is `entryTerm`. */
   readonly index: Index
   readonly entryTerm: Term
   /** Why it was refused, if it was. */

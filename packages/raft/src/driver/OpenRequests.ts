@@ -69,9 +69,9 @@ export class OpenRequests {
 
   take(number: number): OpenRequest | undefined {
     if (!this.has(number)) return undefined
-    const slot = number & (this.ring.length - 1)
-    const request = this.ring[slot]
-    this.ring[slot] = undefined
+    const at = number & (this.ring.length - 1)
+    const request = this.ring[at]
+    this.ring[at] = undefined
     this.count--
     if (this.count === 0 && this.ring.length > KEPT_CAPACITY)
       this.ring = new Array<OpenRequest | undefined>(FIRST_CAPACITY).fill(undefined)

@@ -55,10 +55,10 @@ export class Results {
   }
 
   private drop(): void {
-    const slot = this.first & this.mask
-    const applied = this.results[slot]
+    const at = this.first & this.mask
+    const applied = this.results[at]
     if (applied !== undefined) this.bytes -= bytesOf(applied)
-    this.results[slot] = undefined
+    this.results[at] = undefined
     this.first++
   }
 }

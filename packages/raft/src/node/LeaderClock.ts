@@ -9,11 +9,11 @@ import type { NetPort } from "../driver/Ports.ts"
 /** Learns the time of day of the leader. */
 export interface ClockObserver {
   /**
-   * Called before the node asks the leader. Returns a mark for this moment, which `observe` gets back with the reply.
+   * Called before the node asks the leader. `observe` gets this time back with the reply.
    */
-  readonly mark: () => number
-  /** The leader had this time, in milliseconds since 1970, at some moment since `mark`. */
-  readonly observe: (wallMillis: number, mark: number) => void
+  readonly monotonicMillis: () => number
+  /** The leader had this time, in milliseconds since 1970, at some moment since `sentMillis`. */
+  readonly observe: (wallMillis: number, sentMillis: number) => void
 }
 
 /** A follower that does not read asks this often, in milliseconds. */
@@ -21,8 +21,8 @@ const intervalMillis = 5_000
 
 export class LeaderClock {
   private readonly observer: ClockObserver | undefined
-  /** The oldest request without a reply. The reply to any later one was sent after its mark, too. */
-  private asked: { readonly batch: number; readonly runId: number; readonly mark: number } | undefined
+  /** The oldest request without a reply. The reply to any later one was sent after its `sentMillis`, too. */
+  private asked: { readonly batch: number; readonly runId: number; readonly sentMillis: number } | undefined
   private lastLeader: NodeId | undefined
   private askedMillis = -Infinity
 
@@ -45,7 +45,7 @@ export class LeaderClock {
   private noteRequest({ batch, runId, to }: Extract<Message, { readonly _tag: "ReadIndex" }>): void {
     if (this.observer === undefined) return
     if (to !== this.lastLeader) this.asked = undefined
-    this.asked ??= { batch, runId, mark: this.observer.mark() }
+    this.asked ??= { batch, runId, sentMillis: this.observer.monotonicMillis() }
     this.lastLeader = to
     this.askedMillis = performance.now()
   }
@@ -54,7 +54,7 @@ export class LeaderClock {
     const { asked } = this
     if (message._tag !== "ReadIndexReply" || message.runId !== asked?.runId || message.batch < asked.batch) return
     this.asked = undefined
-    if (message.wallMillis !== undefined) this.observer!.observe(message.wallMillis, asked.mark)
+    if (message.wallMillis !== undefined) this.observer!.observe(message.wallMillis, asked.sentMillis)
   }
 
   tick(driver: Driver): void {
@@ -62,8 +62,8 @@ export class LeaderClock {
     const { leader, role } = driver.raft
     if (observer === undefined || leader === undefined) return
     if (role === "leader") {
-      const mark = observer.mark()
-      observer.observe(Date.now(), mark)
+      const sentMillis = observer.monotonicMillis()
+      observer.observe(Date.now(), sentMillis)
     } else if (leader !== this.lastLeader || performance.now() - this.askedMillis >= intervalMillis) {
       this.asked = undefined
       this.askedMillis = performance.now()

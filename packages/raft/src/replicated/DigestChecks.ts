@@ -30,7 +30,7 @@ import { isSame } from "./Shape.ts"
  */
 const PAUSE_FACTOR = 20
 
-interface Round {
+interface Check {
   readonly index: Index
   readonly voters: ReadonlyArray<NodeId>
   /** The computations of the digests, each on the state at the check. Emptied once they have run. */
@@ -43,7 +43,7 @@ const cure =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
   "Then stop the node with the wrong state, call `compact` on the leader, and start the node with an empty log"
 
-const computeDigests = Effect.fnUntraced(function* ({ states }: Round) {
+const computeDigests = Effect.fnUntraced(function* ({ states }: Check) {
   const digests: Array<readonly [string, number]> = []
   try {
     for (const [object, steps] of states) {
@@ -58,7 +58,7 @@ const computeDigests = Effect.fnUntraced(function* ({ states }: Round) {
 })
 
 /** Returns the digests that a majority of the voters has reported. */
-const winnerOf = (reports: ReadonlyMap<NodeId, Digests>, voters: Round["voters"]): Digests | undefined =>
+const winnerOf = (reports: ReadonlyMap<NodeId, Digests>, voters: Check["voters"]): Digests | undefined =>
   [...reports.values()].find(
     (digests) => voters.filter((voter) => isSame(reports.get(voter), digests)).length >= majority(voters.length)
   )
@@ -76,9 +76,9 @@ export class DigestChecks {
   /** Whether the announcement of this process was applied. */
   private isAnnounced = false
   /** The last check after that announcement. No result of a command depends on it, so it is not in the snapshot. */
-  private round: Round | undefined = undefined
+  private check: Check | undefined = undefined
   /** Until `verify`: the last check in the log, and the last earlier one for which this node has reported. */
-  private past: ReadonlyArray<Round> = []
+  private past: ReadonlyArray<Check> = []
   private readonly hasBegun = Latch.makeUnsafe()
   private pauseMillis = 0
   private onReport = (): void => {}
@@ -93,27 +93,27 @@ export class DigestChecks {
    */
   restarted(node: NodeId, isThisProcess: boolean): void {
     this.isAnnounced ||= isThisProcess
-    this.round?.reports.delete(node)
+    this.check?.reports.delete(node)
     this.isDue = true
   }
 
-  begin(index: Index, voters: Round["voters"], states: Round["states"]): void {
-    const round: Round = { index, voters, states, reports: new Map() }
+  begin(index: Index, voters: Check["voters"], states: Check["states"]): void {
+    const check: Check = { index, voters, states, reports: new Map() }
     this.isDue = false
-    if (!this.isVerified) this.past = [round, ...this.pastWithOwnReport().slice(0, 1)]
+    if (!this.isVerified) this.past = [check, ...this.pastWithOwnReport().slice(0, 1)]
     if (!this.isAnnounced) return
-    this.round = round
+    this.check = check
     this.hasBegun.openUnsafe()
   }
 
-  private pastWithOwnReport(): ReadonlyArray<Round> {
+  private pastWithOwnReport(): ReadonlyArray<Check> {
     return this.past.filter(({ reports }) => reports.has(this.id))
   }
 
   add({ digests, index, node }: Report): void {
-    this.past.find((round) => round.index === index)?.reports.set(node, digests)
-    if (index !== this.round?.index) return
-    this.round.reports.set(node, digests)
+    this.past.find((check) => check.index === index)?.reports.set(node, digests)
+    if (index !== this.check?.index) return
+    this.check.reports.set(node, digests)
     this.onReport()
   }
 
@@ -127,12 +127,12 @@ export class DigestChecks {
   verify({ driver }: RaftNode, unapplied: ReadonlyArray<Notice>, acceptsOtherState: boolean): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (const notice of unapplied) if (notice._tag === "Report") this.add(notice)
-      const [round] = this.pastWithOwnReport()
-      const objects = round === undefined ? [] : yield* this.recomputedObjects(round)
+      const [check] = this.pastWithOwnReport()
+      const objects = check === undefined ? [] : yield* this.recomputedObjects(check)
       this.past = []
       this.isVerified = objects.length === 0 || acceptsOtherState
       if (objects.length === 0) return
-      const found = `its log now gives another state of ${objects.join(", ")} than before the restart, at entry ${round!.index}`
+      const found = `its log now gives another state of ${objects.join(", ")} than before the restart, at entry ${check!.index}`
       if (acceptsOtherState)
         return yield* Effect.logWarning(`raft node "${this.id}": ${found}. It goes on, by \`acceptRecomputedState\``)
       driver.fail(
@@ -146,14 +146,14 @@ export class DigestChecks {
   }
 
   /** Names the objects whose state at a past check is not what it was. */
-  private recomputedObjects(round: Round): Effect.Effect<ReadonlyArray<string>> {
-    const before = round.reports.get(this.id)!
+  private recomputedObjects(check: Check): Effect.Effect<ReadonlyArray<string>> {
+    const before = check.reports.get(this.id)!
     const changed = (now: Digests) =>
-      isSame(now, winnerOf(round.reports, round.voters))
+      isSame(now, winnerOf(check.reports, check.voters))
         ? []
         : Object.keys(now).filter((name) => now[name] !== before[name])
     // The earlier process could compute all digests. If that throws now, the state must have changed.
-    return Effect.catchDefect(Effect.map(computeDigests(round), changed), () => Effect.succeed(Object.keys(before)))
+    return Effect.catchDefect(Effect.map(computeDigests(check), changed), () => Effect.succeed(Object.keys(before)))
   }
 
   /** Takes part in the checks until the node stops. As the leader, it begins one at most every `digestMillis`. */
@@ -167,7 +167,7 @@ export class DigestChecks {
         // A node that is down sends no report. So the last check is now decided by the reports that have come.
         this.compare(node, warn, true)
         const { configuration, role } = node.driver.raft
-        if (role !== "leader" || !this.isDue || this.round?.states.length) return Effect.void
+        if (role !== "leader" || !this.isDue || this.check?.states.length) return Effect.void
         return Effect.ignore(node.propose(encodeNotice({ _tag: "Check", voters: configuration.configuration.voters })))
       })
       const pause = Effect.suspend(() => Effect.sleep(Math.max(digestMillis, this.pauseMillis)))
@@ -182,13 +182,13 @@ export class DigestChecks {
   private report(node: RaftNode): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       this.hasBegun.closeUnsafe()
-      const round = this.round!
+      const check = this.check!
       const began = yield* Clock.monotonicTimeNanos
-      const digests = yield* computeDigests(round)
+      const digests = yield* computeDigests(check)
       this.pauseMillis = (PAUSE_FACTOR * Number((yield* Clock.monotonicTimeNanos) - began)) / 1e6
-      round.own = digests
+      check.own = digests
       this.onReport()
-      yield* publish(node, { _tag: "Report", node: node.id, index: round.index, digests })
+      yield* publish(node, { _tag: "Report", node: node.id, index: check.index, digests })
     })
   }
 
@@ -197,10 +197,10 @@ export class DigestChecks {
    * that no more reports are expected.
    */
   private compare({ driver, id }: RaftNode, warn: (text: string) => void, isFinal: boolean): void {
-    const { round } = this
-    if (round?.own === undefined || driver.ended) return
-    const { index, own, voters } = round
-    const reports = [...new Map(round.reports).set(id, own)].filter(([node]) => voters.includes(node))
+    const { check } = this
+    if (check?.own === undefined || driver.ended) return
+    const { index, own, voters } = check
+    const reports = [...new Map(check.reports).set(id, own)].filter(([node]) => voters.includes(node))
     const others = reports.filter(([, digests]) => !isSame(digests, own))
     const objects = Object.keys(own).filter((name) => others.some(([, digests]) => digests[name] !== own[name]))
     const differs = `its state of ${objects.join(", ")} differs from that of ${others

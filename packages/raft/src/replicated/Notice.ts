@@ -38,19 +38,19 @@ export type Notice =
 export const EntryType = { commands: 1, notice: 2 } as const
 
 /** Distinguishes a notice from other bytes, because a notice can stop a node. */
-const MARK = "weft declares"
+const MAGIC = "weft declares"
 
 export const encodeNotice = (notice: Notice): Uint8Array => {
   const writer = new Writer()
   writer.byte(EntryType.notice)
-  writer.text(MARK)
+  writer.text(MAGIC)
   writer.text(JSON.stringify(notice))
   return writer.done()
 }
 
 /** Reads what follows the first byte. */
 export const readNotice = (reader: Reader): Notice => {
-  if (reader.text() !== MARK) throw new MalformedBytes("a notice", 1)
+  if (reader.text() !== MAGIC) throw new MalformedBytes("a notice", 1)
   return JSON.parse(reader.text()) as Notice
 }
 

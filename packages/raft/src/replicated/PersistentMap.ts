@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import { typeId } from "../core/typeId.ts"
 
 /** The value of a key, and the key's position in the order of insertion. */
-interface Slot<V> {
+interface Positioned<V> {
   readonly position: number
   readonly value: V
 }
@@ -23,7 +23,7 @@ const MAX_GAPS = 32
 
 export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
   static readonly is = typeId(this, "PersistentMap")
-  private readonly slots: HashMap.HashMap<K, Slot<V>>
+  private readonly byKey: HashMap.HashMap<K, Positioned<V>>
   /** The keys by position. */
   private readonly order: HashMap.HashMap<number, K>
   private readonly first: number
@@ -31,12 +31,12 @@ export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
   private readonly next: number
 
   private constructor(
-    slots: HashMap.HashMap<K, Slot<V>>,
+    byKey: HashMap.HashMap<K, Positioned<V>>,
     order: HashMap.HashMap<number, K>,
     first: number,
     next: number
   ) {
-    this.slots = slots
+    this.byKey = byKey
     this.order = order
     this.first = first
     this.next = next
@@ -49,25 +49,25 @@ export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
   }
 
   get size(): number {
-    return HashMap.size(this.slots)
+    return HashMap.size(this.byKey)
   }
 
   has(key: K): boolean {
-    return HashMap.has(this.slots, key)
+    return HashMap.has(this.byKey, key)
   }
 
   get(key: K): V | undefined {
-    return Option.getOrUndefined(HashMap.get(this.slots, key))?.value
+    return Option.getOrUndefined(HashMap.get(this.byKey, key))?.value
   }
 
   with(key: K, value: V): PersistentMap<K, V> {
     const { first, next, order } = this
-    const old = Option.getOrUndefined(HashMap.get(this.slots, key))
+    const old = Option.getOrUndefined(HashMap.get(this.byKey, key))
     const position = old?.position ?? next
-    const slots = HashMap.set(this.slots, key, { position, value })
+    const byKey = HashMap.set(this.byKey, key, { position, value })
     return old === undefined
-      ? new PersistentMap(slots, HashMap.set(order, next, key), first, next + 1)
-      : new PersistentMap(slots, order, first, next)
+      ? new PersistentMap(byKey, HashMap.set(order, next, key), first, next + 1)
+      : new PersistentMap(byKey, order, first, next)
   }
 
   withAll(entries: Iterable<readonly [K, V]>): PersistentMap<K, V> {
@@ -77,20 +77,20 @@ export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
   }
 
   without(key: K): PersistentMap<K, V> {
-    const slot = Option.getOrUndefined(HashMap.get(this.slots, key))
-    if (slot === undefined) return this
-    const slots = HashMap.remove(this.slots, key)
-    const order = HashMap.remove(this.order, slot.position)
+    const found = Option.getOrUndefined(HashMap.get(this.byKey, key))
+    if (found === undefined) return this
+    const byKey = HashMap.remove(this.byKey, key)
+    const order = HashMap.remove(this.order, found.position)
     let { first } = this
     while (first < this.next && !HashMap.has(order, first)) first++
-    const result = new PersistentMap(slots, order, first, this.next)
+    const result = new PersistentMap(byKey, order, first, this.next)
     return this.next - first > 2 * result.size + MAX_GAPS ? PersistentMap.from(result) : result
   }
 
   *[Symbol.iterator](): MapIterator<[K, V]> {
     for (let position = this.first; position < this.next; position++) {
       const key = HashMap.get(this.order, position)
-      if (Option.isSome(key)) yield [key.value, HashMap.getUnsafe(this.slots, key.value).value]
+      if (Option.isSome(key)) yield [key.value, HashMap.getUnsafe(this.byKey, key.value).value]
     }
   }
 

@@ -1,6 +1,6 @@
 /**
  * Encodes and decodes the head of a Raft log in SQLite: term, vote, and which entries and snapshot the file contains.
- * Every write rewrites it. A copy in a second file, the mark, shows at the next start whether acknowledged writes are
+ * Every write rewrites it. A copy in the ack file shows at the next start whether acknowledged writes are
  * missing.
  *
  * Format: JSON text, then its CRC-32 (u32, little endian). JSON, so that people can read it when something went wrong.
@@ -15,7 +15,7 @@ import type { CorruptedRange, HardState, Index, Term } from "../core/Types.ts"
 const maxTruncations = 16
 
 export interface Head {
-  /** Random id of this log, which shows whether a mark belongs to it. */
+  /** Random id of this log, which shows whether an ack file belongs to it. */
   readonly log: string
   /** Number of the write, rising by 1. */
   readonly seq: number
@@ -33,9 +33,9 @@ export interface Head {
 }
 
 /** What the bytes contain. It is part of the checksum, so a page at the wrong position counts as corrupted. */
-export type ContentKind = "head" | "headCopy" | "snapshot" | "snapshotCopy" | "mark"
+export type ContentKind = "head" | "headCopy" | "snapshot" | "snapshotCopy" | "ack"
 
-const seeds: Record<ContentKind, number> = { head: 1, headCopy: 2, snapshot: 3, snapshotCopy: 4, mark: 5 }
+const seeds: Record<ContentKind, number> = { head: 1, headCopy: 2, snapshot: 3, snapshotCopy: 4, ack: 5 }
 
 export const encodeChecked = (kind: ContentKind, value: unknown): Uint8Array => {
   const text = Buffer.from(JSON.stringify(value))
@@ -69,10 +69,10 @@ export const withTruncation = (truncations: Head["truncations"], seq: number, fr
 }
 
 /**
- * First index that was lost between the recovered head and the newer one in the mark. The log ends where the mark says.
- * Everything from the returned index to that end is unreadable.
+ * First index that was lost between the recovered head and the newer one in the ack file. The log ends where `acked`
+ * says. Everything from the returned index to that end is unreadable.
  */
-export const firstLostIndex = (recovered: Head, mark: Head): Index => {
-  const truncatedFrom = mark.truncations.flatMap(({ from, seq }) => (seq > recovered.seq ? [from] : []))
+export const firstLostIndex = (recovered: Head, acked: Head): Index => {
+  const truncatedFrom = acked.truncations.flatMap(({ from, seq }) => (seq > recovered.seq ? [from] : []))
   return Math.max(recovered.first, Math.min(recovered.last + 1, ...truncatedFrom))
 }

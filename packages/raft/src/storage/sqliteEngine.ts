@@ -14,7 +14,7 @@ import { encodeChecked, type Head, withTruncation } from "./headCodec.ts"
 import * as Extents from "./logExtent.ts"
 import type { FailureReason } from "./FailureReason.ts"
 import { type Command, type EncodedWork, encodeEntries, type CommandResult } from "./sqliteCommands.ts"
-import { currentStage, Failure, failureOf, type Mark } from "./sqliteFile.ts"
+import { currentStage, Failure, failureOf, type AckFile } from "./sqliteFile.ts"
 import { type OpenedLog, openLog } from "./sqliteOpen.ts"
 import type { DatabasePort, FilePorts, StatementPort } from "./sqlitePorts.ts"
 
@@ -79,8 +79,7 @@ export const openEngine = (
 export class SqliteEngine {
   private readonly staged: Record<Stage, StagedRow | undefined>
   private readonly database: DatabasePort
-  /** The *mark*: a second file, with the head of the last acknowledged write (`sqliteFile.ts`). */
-  private readonly mark: Mark
+  private readonly ackFile: AckFile
   private readonly statements = new Map<string, StatementPort>()
   /** Which indexes the log has, and which of them are corrupted. It decides which writes are refused. */
   private readonly extent: Extents.LogExtent
@@ -92,9 +91,9 @@ export class SqliteEngine {
   /** An estimate of the bytes in SQLite's write-ahead log since the last checkpoint. */
   private walBytes = 0
 
-  constructor({ corrupted, database, head, mark, currentSnapshot, staged }: OpenedLog) {
+  constructor({ corrupted, database, head, ackFile, currentSnapshot, staged }: OpenedLog) {
     this.database = database
-    this.mark = mark
+    this.ackFile = ackFile
     this.head = head
     const { first, last, snapshot } = head
     this.extent = new Extents.LogExtent({ first, last, snapshot: snapshot.index, corrupted })
@@ -141,7 +140,7 @@ export class SqliteEngine {
   }
 
   close(): void {
-    this.mark.close()
+    this.ackFile.close()
     this.database.close()
   }
 
@@ -192,7 +191,7 @@ export class SqliteEngine {
   /**
    * Deletes all entries from `from` on. If `from` is inside a batch, the entries before it are written as a new row.
    *
-   * The truncation is also added to a list in the head, and so reaches the mark. If the file later turns out to have
+   * The truncation is also added to a list in the head, and so reaches the ack file. If the log later turns out to have
    * lost its newest writes, that list shows from which index on its entries can't be trusted.
    */
   private truncate(from: Types.Index): void {
@@ -253,7 +252,7 @@ export class SqliteEngine {
     this.head = { ...this.head, ...fields }
   }
 
-  /** Writes the head last in the transaction. Writes the mark after the transaction is durable. */
+  /** Writes the head last in the transaction. Writes the ack file after the transaction is durable. */
   private commit(before: Types.HardState): undefined {
     const { corrupted, first, last } = this.extent
     const seq = this.head.seq + 1
@@ -267,7 +266,7 @@ export class SqliteEngine {
     }
     this.database.exec("COMMIT")
     this.walBytes += 2 * pageBytes
-    this.mark.write(this.head)
+    this.ackFile.write(this.head)
   }
 
   private storeChunk({ crc, data, meta, offset, stage }: Command & { op: "storeChunk" }): undefined {

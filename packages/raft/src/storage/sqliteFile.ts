@@ -1,5 +1,5 @@
 /**
- * Recognises, creates and opens the SQLite file of a Raft log, and the mark file next to it. Describes their format.
+ * Recognises, creates and opens the SQLite file of a Raft log, and the ack file next to it. Describes their format.
  *
  * Format 1. `application_id` "WFTR", `user_version` 1. Tables:
  * - `head(id = 1, body)`: the `Head`, rewritten by every write.
@@ -11,11 +11,12 @@
  *   obsolete.
  * - `chunk(no, snapshot, start, length, crc, body)`: snapshot bytes.
  *
- * Files: `<path>`, SQLite's `<path>-wal`, and `<path>-mark`. The mark has two slots that are written alternately. Each
- * holds the head of an acknowledged write. It is written after that write's sync and never synced itself.
+ * Files: `<path>`, SQLite's `<path>-wal`, and `<path>-ack`. The ack file has two halves that are written alternately.
+ * Each holds the head of an acknowledged write. It is written after that write's sync and never synced itself.
  *
- * The mark distinguishes incomplete writes from corruption. SQLite ends its write-ahead log at the first frame with a wrong
- * checksum, whatever the cause. If the mark has a newer write than SQLite recovers, acknowledged data was corrupted.
+ * The ack file distinguishes incomplete writes from corruption. SQLite ends its write-ahead log at the first frame with
+ * a wrong checksum, whatever the cause. If the ack file has a newer write than SQLite recovers, acknowledged data was
+ * corrupted.
  */
 import * as fs from "node:fs"
 import { decodeHead, encodeChecked, type Head } from "./headCodec.ts"
@@ -24,7 +25,7 @@ import { type DatabasePort, type FilePorts, replaceFile } from "./sqlitePorts.ts
 
 export const applicationId = 0x57465452
 export const format = 1
-export const markSlotBytes = 8192
+export const ackHalfBytes = 8192
 
 /** The stored `stage` of the current snapshot, whether this node made or received it. */
 export const currentStage = "own"
@@ -166,8 +167,8 @@ export const openExclusive = (ports: FilePorts, file: string): DatabasePort => {
   }
 }
 
-/** The mark of acknowledged writes, described at the top of this file. */
-export class Mark {
+/** Keeps the head of the last acknowledged write, as the top of this file describes. */
+export class AckFile {
   private readonly ports: FilePorts
   private readonly handle: number
 
@@ -176,14 +177,14 @@ export class Mark {
     this.handle = fs.openSync(file, fs.constants.O_RDWR | fs.constants.O_CREAT, 0o600)
   }
 
-  /** Returns the newest readable head, or `undefined` for a new mark. */
+  /** Returns the newest readable head, or `undefined` for a new file. */
   read(): Head | undefined {
-    const bytes = Buffer.alloc(2 * markSlotBytes)
+    const bytes = Buffer.alloc(2 * ackHalfBytes)
     const length = fs.readSync(this.handle, bytes, 0, bytes.length, 0)
-    const heads = [0, markSlotBytes].flatMap((at) => {
+    const heads = [0, ackHalfBytes].flatMap((at) => {
       const size = at + 4 <= length ? bytes.readUInt32LE(at) : 0
-      const whole = size > 0 && size <= markSlotBytes - 4 && at + 4 + size <= length
-      const head = whole ? decodeHead("mark", bytes.subarray(at + 4, at + 4 + size)) : undefined
+      const whole = size > 0 && size <= ackHalfBytes - 4 && at + 4 + size <= length
+      const head = whole ? decodeHead("ack", bytes.subarray(at + 4, at + 4 + size)) : undefined
       return head === undefined ? [] : [head]
     })
     return heads.sort((a, b) => b.seq - a.seq)[0]
@@ -192,18 +193,18 @@ export class Mark {
   /** Call it after the write is durable. Cost: some microseconds, no sync. */
   write(head: Head): void {
     // Omit the corrupted ranges: they are known from the log itself and could be long.
-    const body = encodeChecked("mark", { ...head, corrupted: [] })
+    const body = encodeChecked("ack", { ...head, corrupted: [] })
     const bytes = Buffer.alloc(4 + body.length)
     bytes.writeUInt32LE(body.length, 0)
     bytes.set(body, 4)
-    if (bytes.length > markSlotBytes) {
+    if (bytes.length > ackHalfBytes) {
       throw new Failure({
         _tag: "IoFailed",
         kind: "write",
-        detail: `the mark needs ${bytes.length} bytes of ${markSlotBytes}`
+        detail: `the ack file needs ${bytes.length} bytes of ${ackHalfBytes}`
       })
     }
-    this.ports.writeAt(this.handle, bytes, (head.seq % 2) * markSlotBytes)
+    this.ports.writeAt(this.handle, bytes, (head.seq % 2) * ackHalfBytes)
   }
 
   sync(): void {

@@ -2,8 +2,7 @@
  * Opens the SQLite file of a Raft log when its node starts: creates it if it is new, reads all of it, repairs what it
  * can without losing anything, and reports the corruption. Synchronous I/O; throws `Failure`.
  *
- * The *head* is the row with term, vote, and the first and last index. The *mark* is a second file with a copy of the
- * last acknowledged head, which shows whether the log has lost writes. `sqliteFile.ts` describes both.
+ * The *head* is the row with term, vote, and the first and last index. `sqliteFile.ts` describes the files.
  */
 import { randomUUID } from "node:crypto"
 import * as fs from "node:fs"
@@ -19,7 +18,7 @@ import { type FoundSnapshot, scan, type ScannedLog } from "./sqliteScan.ts"
 export interface OpenedLog {
   readonly database: DatabasePort
   /** The file with the head of the last acknowledged write (`sqliteFile.ts`). */
-  readonly mark: SqliteFile.Mark
+  readonly ackFile: SqliteFile.AckFile
   readonly head: Head
   readonly entries: ReadonlyArray<Entry>
   readonly corrupted: ReadonlyArray<CorruptedRange>
@@ -78,8 +77,8 @@ const rebuild = (ports: FilePorts, file: string, old: DatabasePort, found: Scann
   const kept = `${file}.corrupted-${found.head.seq}`
   fs.copyFileSync(file, kept, fs.constants.COPYFILE_FICLONE)
   // `close` normally removes the write-ahead log. If it is still there, move it away, or SQLite would replay it into
-  // the new file. The process may end between this rename and `replaceFile`. The mark then shows at the next opening
-  // that writes are missing, and they are reported as corrupted.
+  // the new file. The process may end between this rename and `replaceFile`. The ack file then shows at the next
+  // opening that writes are missing, and they are reported as corrupted.
   if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${kept}-wal`)
   replaceFile(fresh, file)
   return openDatabase(ports, file)
@@ -103,21 +102,21 @@ const copySnapshot = (from: DatabasePort, to: DatabasePort, { meta, row, isCompl
 }
 
 /**
- * The mark has a newer write than the file, so acknowledged writes are lost (a corrupted write-ahead log, or an old copy
- * of the file). Takes term and vote from the mark. Reports the missing entries as corrupted, up to the end of the log in
- * the mark.
+ * The ack file has a newer write than the log, so acknowledged writes are lost (a corrupted write-ahead log, or an old
+ * copy of the SQLite file). Takes term and vote from `acked`. Reports the missing entries as corrupted, up to its last
+ * index.
  */
-const withLostWrites = (found: ScannedLog, mark: Head): ScannedLog => {
-  const from = firstLostIndex(found.head, mark)
-  const last = Math.max(mark.last, found.head.first - 1)
+const withLostWrites = (found: ScannedLog, acked: Head): ScannedLog => {
+  const from = firstLostIndex(found.head, acked)
+  const last = Math.max(acked.last, found.head.first - 1)
   const kept = removeRange(found.corrupted, Math.min(from, last + 1), Number.MAX_SAFE_INTEGER)
   const head: Head = {
     ...found.head,
-    seq: mark.seq,
-    hardState: mark.hardState,
+    seq: acked.seq,
+    hardState: acked.hardState,
     last,
-    tail: mark.tail,
-    truncations: mark.truncations
+    tail: acked.tail,
+    truncations: acked.truncations
   }
   return {
     ...found,
@@ -139,7 +138,7 @@ const writeRecovered = (database: DatabasePort, found: ScannedLog): Head => {
   return head
 }
 
-const openExisting = (ports: FilePorts, file: string, mark: SqliteFile.Mark): OpenedLog => {
+const openExisting = (ports: FilePorts, file: string, ackFile: SqliteFile.AckFile): OpenedLog => {
   let database = openDatabase(ports, file)
   try {
     let found = scanOrFail(database)
@@ -147,18 +146,18 @@ const openExisting = (ports: FilePorts, file: string, mark: SqliteFile.Mark): Op
       database = rebuild(ports, file, database, found)
       found = { ...found, staged: [], isStructureCorrupted: false }
     }
-    const markedHead = mark.read()
-    if (markedHead !== undefined && markedHead.log !== found.head.log) {
-      throw new SqliteFile.Failure({ _tag: "NotALog", detail: `${file} and its mark belong to two different logs` })
+    const ackedHead = ackFile.read()
+    if (ackedHead !== undefined && ackedHead.log !== found.head.log) {
+      throw new SqliteFile.Failure({ _tag: "NotALog", detail: `${file} and its ack file belong to two different logs` })
     }
-    const isDataLost = markedHead !== undefined && markedHead.seq > found.head.seq
-    if (isDataLost) found = withLostWrites(found, markedHead)
+    const isDataLost = ackedHead !== undefined && ackedHead.seq > found.head.seq
+    if (isDataLost) found = withLostWrites(found, ackedHead)
     const head =
       isDataLost || found.headRebuilt ? writeRecovered(database, found) : { ...found.head, corrupted: found.corrupted }
-    mark.write(head)
-    mark.sync()
+    ackFile.write(head)
+    ackFile.sync()
     const { corrupted, entries, currentSnapshot, staged } = found
-    return { database, mark, head, entries, corrupted, currentSnapshot, staged }
+    return { database, ackFile, head, entries, corrupted, currentSnapshot, staged }
   } catch (error) {
     database.close()
     throw error
@@ -169,11 +168,11 @@ const openExisting = (ports: FilePorts, file: string, mark: SqliteFile.Mark): Op
 export const openLog = (ports: FilePorts, file: string): OpenedLog => {
   try {
     const missing = SqliteFile.checkHeader(file) === "missing"
-    const mark = new SqliteFile.Mark(ports, `${file}-mark`)
+    const ackFile = new SqliteFile.AckFile(ports, `${file}-ack`)
     try {
-      const markedHead = mark.read()
-      if (missing && markedHead !== undefined) {
-        const detail = `${file} is missing, but its mark shows that it voted in term ${markedHead.hardState.term}`
+      const ackedHead = ackFile.read()
+      if (missing && ackedHead !== undefined) {
+        const detail = `${file} is missing, but its ack file shows that it voted in term ${ackedHead.hardState.term}`
         throw new SqliteFile.Failure({ _tag: "HardStateCorrupted", detail })
       }
       if (missing && fs.existsSync(`${file}-wal`)) {
@@ -183,9 +182,9 @@ export const openLog = (ports: FilePorts, file: string): OpenedLog => {
         })
       }
       if (missing) SqliteFile.createLog(ports, file, newHead())
-      return openExisting(ports, file, mark)
+      return openExisting(ports, file, ackFile)
     } catch (error) {
-      mark.close()
+      ackFile.close()
       throw error
     }
   } catch (error) {

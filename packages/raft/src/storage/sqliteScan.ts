@@ -158,7 +158,7 @@ const readEntries = (reader: Reader, head: Head, rebuilt: boolean) => {
   const newest = batches.at(-1)
   const end = newest === undefined ? head.first - 1 : newest.first + (newest.decoded?.count ?? 1) - 1
   // Without the head, the rows and the snapshot show where the log begins and ends. `sqliteOpen.ts` corrects the end if
-  // the file `<path>-mark` shows a newer write.
+  // the ack file shows a newer write.
   const begin = Math.min(rows[0]?.first ?? Infinity, head.snapshot.index + 1)
   const first = rebuilt ? Math.max(head.first, begin) : head.first
   const last = rebuilt ? Math.max(end, first - 1, head.snapshot.index) : head.last

@@ -103,7 +103,7 @@ export class FrameSocket {
     else if (this.queuedBytes <= maxJoinedBytes) socket.write(Buffer.concat(queue))
     else {
       socket.cork()
-      for (const part of queue) socket.write(part)
+      for (const chunk of queue) socket.write(chunk)
       socket.uncork()
     }
     this.queuedBytes = 0

@@ -4,7 +4,7 @@
  * which grows up to `maxBackoffMillis`.
  */
 import type { Message } from "../core/Types.ts"
-import { encodeMessageParts } from "../core/encoding/Codec.ts"
+import { encodeMessageChunks } from "../core/encoding/Codec.ts"
 import { headBytes } from "./frames.ts"
 import type { FrameSocket } from "./FrameSocket.ts"
 import type { Purpose } from "./handshake.ts"
@@ -162,7 +162,7 @@ export class Peer {
     const isDiverted = message._tag === "ForwardReply" && !this.data.isReady
     const connection = hasData(message) && !isDiverted ? this.data : this.control
     if (!connection.isReady) return false
-    return connection.send(encodeMessageParts(message, headBytes), this.options.maxQueueBytes)
+    return connection.send(encodeMessageChunks(message, headBytes), this.options.maxQueueBytes)
   }
 
   flush(): void {

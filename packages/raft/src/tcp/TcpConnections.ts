@@ -9,7 +9,7 @@ import type { Message, NodeId } from "../core/Types.ts"
 import { type AdminReply, type AdminRequest, replyCodec, requestCodec } from "../node/AdminRequest.ts"
 import { Unreachable } from "../RaftError.ts"
 import type { Addresses, Connections } from "../Transport.ts"
-import { encodeMessageParts } from "../core/encoding/Codec.ts"
+import { encodeMessageChunks } from "../core/encoding/Codec.ts"
 import { deliver } from "./accept.ts"
 import { dial, type Dialer } from "./dial.ts"
 import type { FrameSocket } from "./FrameSocket.ts"
@@ -82,7 +82,7 @@ export class TcpConnections implements Connections {
       const reply = this.replyConnections.get(message.to)
       // Use that connection only if the member's own process has opened it, and not another one with the same name.
       if (reply !== undefined && reply.runId === peer?.runId)
-        return reply.connection.send(encodeMessageParts(message, headBytes), this.options.maxQueueBytes)
+        return reply.connection.send(encodeMessageChunks(message, headBytes), this.options.maxQueueBytes)
     }
     return peer?.send(message) === true
   }

@@ -28,15 +28,15 @@ export const withHead = (payload: Uint8Array): ReadonlyArray<Uint8Array> => {
  * Makes a frame of a payload in any number of arrays, whose first `headBytes` bytes are free. Writes the head there.
  * Returns the length of the frame.
  */
-export const closeFrame = (parts: ReadonlyArray<Uint8Array>): number => {
+export const closeFrame = (chunks: ReadonlyArray<Uint8Array>): number => {
   let length = 0
   let checksum = 0
-  for (const part of parts) {
-    checksum = crc32(length === 0 ? part.subarray(headBytes) : part, checksum)
-    length += part.length
+  for (const chunk of chunks) {
+    checksum = crc32(length === 0 ? chunk.subarray(headBytes) : chunk, checksum)
+    length += chunk.length
   }
-  writeUint32(parts[0]!, length - headBytes, 0)
-  writeUint32(parts[0]!, checksum, 4)
+  writeUint32(chunks[0]!, length - headBytes, 0)
+  writeUint32(chunks[0]!, checksum, 4)
   return length
 }
 
@@ -48,7 +48,7 @@ export class FrameReader {
   maxBytes: number
   private readonly onFrame: (payload: Uint8Array) => void
   /** The beginning of an incomplete frame. */
-  private parts: Array<Buffer> = []
+  private chunks: Array<Buffer> = []
   private stored = 0
   /** Bytes of the current frame, or of its head as long as that is incomplete. */
   private wanted = headBytes
@@ -60,11 +60,11 @@ export class FrameReader {
 
   /** Calls `onFrame` for each complete frame. Payloads share the memory of the chunks. Throws `BadFrame`. */
   push(chunk: Buffer): void {
-    this.parts.push(chunk)
+    this.chunks.push(chunk)
     this.stored += chunk.length
     if (this.stored < this.wanted) return
     // Joining only when a frame is complete copies each byte at most twice, however small the chunks are.
-    let bytes = this.parts.length === 1 ? chunk : Buffer.concat(this.parts)
+    let bytes = this.chunks.length === 1 ? chunk : Buffer.concat(this.chunks)
     while (bytes.length >= headBytes) {
       const length = bytes.readUInt32BE(0)
       if (length > this.maxBytes)
@@ -76,7 +76,7 @@ export class FrameReader {
       bytes = bytes.subarray(end)
       this.onFrame(payload)
     }
-    this.parts = bytes.length === 0 ? [] : [bytes]
+    this.chunks = bytes.length === 0 ? [] : [bytes]
     this.stored = bytes.length
     this.wanted = bytes.length < headBytes ? headBytes : headBytes + bytes.readUInt32BE(0)
   }

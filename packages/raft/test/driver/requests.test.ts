@@ -110,7 +110,7 @@ describe("limits", () => {
     }
   })
 
-  it("a command is stored whatever its size: in parts, in one write", () => {
+  it("a command is stored whatever its size: in fragments, in one write", () => {
     const cluster = new Cluster(() => new Words(), { maxEntryBytes: 10, maxCommandBytes: 1 << 20 })
     assert.propertyVal(cluster.propose(cluster.follower, command("x".repeat(100_000))), "_tag", "Applied")
     assert.deepInclude(cluster.propose(cluster.follower, command("x".repeat((1 << 20) + 1))), { reason: "TooLarge" })

@@ -79,7 +79,7 @@ describe("checksums", () => {
   })
 })
 
-describe("entries lost according to the mark", () => {
+describe("entries lost according to the ack file", () => {
   const head = (fields: Partial<Head>): Head => ({
     log: "x",
     seq: 5,

@@ -1,5 +1,6 @@
 /**
- * Corrupts the files of the SQLite log, bit by bit and block by block: the main file, the write-ahead log and the mark.
+ * Corrupts the files of the SQLite log, bit by bit and block by block: the main file, the write-ahead log and the ack
+ * file.
  *
  * A corrupted log must either fail to open with a named error, or open with its last vote. Then it reports exactly which
  * acknowledged entries it cannot read, and returns all others unchanged. After those entries are stored again, the log
@@ -143,7 +144,7 @@ const strike = (from: string, truth: Restored, corruption: (copy: string) => str
 }
 
 const fileOf = (random: SeededRandom, log: string): string => {
-  const files = ["", "-wal", "-mark"].filter(
+  const files = ["", "-wal", "-ack"].filter(
     (suffix) => fs.existsSync(log + suffix) && fs.statSync(log + suffix).size > 0
   )
   return files[random.below(files.length)]!
@@ -262,9 +263,9 @@ it("the copy of the head is enough, although snapshots were made since it was wr
     const database = new DatabaseSync(file)
     database.exec("UPDATE head SET body = zeroblob(200)")
     database.close()
-    copyLog(file, `${file}-unmarked`)
-    fs.rmSync(`${file}-unmarked-mark`)
-    for (const copy of [file, `${file}-unmarked`]) {
+    copyLog(file, `${file}-alone`)
+    fs.rmSync(`${file}-alone-ack`)
+    for (const copy of [file, `${file}-alone`]) {
       const { restored } = openInline({ path: copy })
       assert.deepEqual([restored.hardState, restored.snapshot], [truth.restored.hardState, truth.restored.snapshot])
       assert.deepEqual([restored.corrupted, restored.tail], [[], truth.restored.tail])
@@ -276,7 +277,7 @@ it("the copy of the head is enough, although snapshots were made since it was wr
   }
 })
 
-it("an old copy of the file with the current mark is reported as lost entries", () => {
+it("an old copy of the file with the current ack file is reported as lost entries", () => {
   const file = path.join(directory, "log")
   const log = openInline({ path: file })
   const steps = history()
@@ -290,7 +291,7 @@ it("an old copy of the file with the current mark is reported as lost entries", 
   for (let old = 0; old < steps.length - 1; old++) {
     const copy = path.join(directory, "restored")
     copyLog(`${file}-${old}`, copy)
-    fs.copyFileSync(`${file}-mark`, `${copy}-mark`)
+    fs.copyFileSync(`${file}-ack`, `${copy}-ack`)
     const back = openInline({ path: copy })
     back.close(() => {})
     const { corrupted, hardState: vote, tail } = back.restored
@@ -314,13 +315,13 @@ it("an old copy from before an installed snapshot has none of the log that the s
   runNow(log, { op: "install", meta, keepLog: false })
   runNow(log, persist({ entries: entries(7, 8, 4) }))
   log.close(() => {})
-  fs.copyFileSync(`${file}-mark`, `${file}-old-mark`)
+  fs.copyFileSync(`${file}-ack`, `${file}-old-ack`)
   const { restored } = openInline({ path: `${file}-old` })
   assert.deepEqual(restored.entries, [])
   assert.deepEqual([restored.corrupted, restored.tail], [[{ from: 1, to: 8 }], { index: 8, term: 4 }])
 })
 
-it("a missing file with an existing mark is refused, because an empty log would vote again", () => {
+it("a missing file with an existing ack file is refused, because an empty log would vote again", () => {
   const file = path.join(directory, "log")
   build(file)
   fs.rmSync(file)
@@ -328,7 +329,7 @@ it("a missing file with an existing mark is refused, because an empty log would 
     () => openInline({ path: file }),
     (error) => error instanceof LogStorageError && error.reason._tag === "HardStateCorrupted"
   )
-  fs.rmSync(`${file}-mark`)
+  fs.rmSync(`${file}-ack`)
   fs.writeFileSync(`${file}-wal`, "left over")
   assert.throws(
     () => openInline({ path: file }),
@@ -336,11 +337,11 @@ it("a missing file with an existing mark is refused, because an empty log would 
   )
 })
 
-it("the mark of another log is refused", () => {
+it("the ack file of another log is refused", () => {
   const [one, two] = [path.join(directory, "one"), path.join(directory, "two")]
   build(one)
   build(two)
-  fs.copyFileSync(`${two}-mark`, `${one}-mark`)
+  fs.copyFileSync(`${two}-ack`, `${one}-ack`)
   assert.throws(
     () => openInline({ path: one }),
     (error) => error instanceof LogStorageError && error.reason._tag === "NotALog"

@@ -1,11 +1,11 @@
 /**
  * Crashes of the SQLite log, systematically:
- * - Process kill: the files are copied before every statement that may write, and before the mark is written. A SIGKILL
- *   there would leave the same contents in the page cache. Every copy is opened again. Also tested while a log is
- *   created.
+ * - Process kill: the files are copied before every statement that may write, and before the ack file is written. A
+ *   SIGKILL there would leave the same contents in the page cache. Every copy is opened again. Also tested while a log
+ *   is created.
  * - Power failure: the bytes that a write adds to the write-ahead log are truncated at every sector, and single sectors
- *   are lost or zeroed. Each case is combined with every mark that may be on the disk by then. The same for pages of a
- *   checkpoint.
+ *   are lost or zeroed. Each case is combined with every ack file that may be on the disk by then. The same for pages
+ *   of a checkpoint.
  * - A real SIGKILL of a process that writes through the worker thread.
  *
  * Not tested here: disks that lose synced bytes (corruption, see corruption.chaos.test.ts), and directories that lose
@@ -93,7 +93,7 @@ it(`a kill before any statement leaves each step complete or absent (${replay})`
       const what = `script ${script}, image ${image}, during ${steps[acknowledged]?.op}`
       if (stateOf(`${live}-${image}`, states, [acknowledged, acknowledged + 1], what) > acknowledged) ahead++
     }
-    // Before the mark is written, a write is durable but not acknowledged. So both states must occur.
+    // Before the ack file is written, a write is durable but not acknowledged. So both states must occur.
     expect(images).toBeGreaterThan(steps.length)
     expect(ahead).toBeGreaterThan(0)
     log.close(() => {})
@@ -157,8 +157,8 @@ it(`a power failure during a write leaves it complete or absent, and nothing cou
     for (const bytes of torn(wal, old.length, old, random)) {
       copyLog(`${live}-${done}`, cut)
       fs.writeFileSync(`${cut}-wal`, bytes)
-      // The mark is never synced, so the disk may have any older one.
-      fs.copyFileSync(`${live}-${random.below(done + 1)}-mark`, `${cut}-mark`)
+      // The ack file is never synced, so the disk may have any older one.
+      fs.copyFileSync(`${live}-${random.below(done + 1)}-ack`, `${cut}-ack`)
       stateOf(cut, states, [done, done + 1], `cut ${images} in step ${done} (${step.op})`)
       images++
     }

@@ -23,7 +23,7 @@ export const removeDirectory = (directory: string): void => fs.rmSync(directory,
 
 /** Copies the log's files from the page cache: their contents if the process were killed now. */
 export const copyLog = (from: string, to: string): void => {
-  for (const suffix of ["", "-wal", "-mark"]) {
+  for (const suffix of ["", "-wal", "-ack"]) {
     fs.rmSync(to + suffix, { force: true })
     if (fs.existsSync(from + suffix)) fs.copyFileSync(from + suffix, to + suffix)
   }
@@ -53,7 +53,7 @@ export const hookedPorts = (before: (sql: string) => void): FilePorts => ({
     }
   },
   writeAt: (file, bytes, position) => {
-    before("mark")
+    before("ack")
     nodePorts.writeAt(file, bytes, position)
   }
 })

@@ -24,9 +24,9 @@ const password = Redacted.make("correct horse battery staple")
 const hasIPv6 = Object.values(networkInterfaces()).some((all) => all?.some(({ address }) => address === "::1"))
 
 const frameOf = (payload: Uint8Array): Buffer => {
-  const parts = withHead(payload)
-  closeFrame(parts)
-  return Buffer.concat(parts)
+  const chunks = withHead(payload)
+  closeFrame(chunks)
+  return Buffer.concat(chunks)
 }
 
 const randomBytes = (random: SeededRandom, length: number): Buffer =>

@@ -151,7 +151,7 @@ const hardStateLaws: ReadonlyArray<Law> = [
 
 const kinds: ReadonlyArray<EntryKind> = [
   "command",
-  "part",
+  "fragment",
   "noop",
   "configuration",
   "version",

@@ -4,7 +4,7 @@
  * | cells | reads | writes |
  * |---|---|---|
  * | collections and their schemas | by the right | anything, by the right |
- * | priority marks, quotas of waiters | its own | its own, if it may write or lock anything |
+ * | priority cells, quotas of waiters | its own | its own, if it may write or lock anything |
  * | reports | none | appends its own, if it may write or lock anything, about its own collections |
  * | reminders | none | sets those of the collections that it may write |
  * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |

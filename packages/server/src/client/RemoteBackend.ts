@@ -230,14 +230,14 @@ const changesOf = ({ client, listen }: Connection, request: ChangesRequest, afte
  */
 const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock, store: SeenStore) => ({
   sendOpen: (sent: Sent) => {
-    const mark = clock.mark()
+    const sentMillis = clock.monotonicMillis()
     return Effect.map(client("Store.open", offer, sent), ({ nowMillis, ...opened }) => {
-      clock.observe(nowMillis, mark)
+      clock.observe(nowMillis, sentMillis)
       return opened
     })
   },
   sendRead: (request: ReadRequest, asked: CacheRequest, sent: Sent) => {
-    const mark = clock.mark()
+    const sentMillis = clock.monotonicMillis()
     return Effect.flatMap(client("Store.read", { request, cache: asked }, sent), (response) => {
       // The response is too large for one message. The server has sent a ticket, by which the client fetches it in
       // chunks.
@@ -245,16 +245,16 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
         const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
         return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
       }
-      clock.observe(response.nowMillis, mark)
+      clock.observe(response.nowMillis, sentMillis)
       store.note(response.version, response.nowMillis)
       return Effect.succeed(readCodec.decode<ReadResponse>(response))
     })
   },
   sendCommits: (requests: ReadonlyArray<CommitRequest>, sent: Sent) => {
     const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
-    const mark = clock.mark()
+    const sentMillis = clock.monotonicMillis()
     return Effect.map(client("Store.commit", payload, sent), (response): ReadonlyArray<Reply> => {
-      clock.observe(response.nowMillis, mark)
+      clock.observe(response.nowMillis, sentMillis)
       store.note(response.version, response.nowMillis)
       const replies = response.replies.map(replyCodec.decode<Reply>)
       // A relayed request is one that this process passes on for another client. The store may have known its id

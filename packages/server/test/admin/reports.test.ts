@@ -244,7 +244,7 @@ it.effect("the problem of a lock names a holder that keeps the request waiting",
 it.live("a process whose clock is off is a problem", () =>
   Effect.gen(function* () {
     const [backend, clock] = [yield* Backend, yield* StoreClock.make("the store")]
-    clock.observe((yield* Clock.currentTimeMillis) - 120_000, clock.mark())
+    clock.observe((yield* Clock.currentTimeMillis) - 120_000, clock.monotonicMillis())
     yield* Tx.transactWith(Effect.void, { label: "visit" }).pipe(
       Effect.provide(reporting({ ...backend, capabilities: { ...backend.capabilities, clock } })),
       Effect.provideService(Sessions.Owner, "billing 3")

@@ -1,4 +1,4 @@
-/** Sessions, locks and priority marks have an owner. Users keep to their own, and what they held comes back. */
+/** Sessions, locks and priority cells have an owner. Users keep to their own, and what they held comes back. */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -151,7 +151,7 @@ describe("a user", () => {
       })
     ))
 
-  it("stops no other user by a priority mark", () =>
+  it("stops no other user by a priority cell", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, below, bob } = yield* served(worker, worker)
@@ -166,7 +166,7 @@ describe("a user", () => {
       })
     ))
 
-  it("sees nothing of the priority marks, cleanup actions and locks of others", () =>
+  it("sees nothing of the priority cells, cleanup actions and locks of others", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, store } = yield* served({ ...worker, write: ["orders"] })

@@ -66,8 +66,7 @@ interface Committed {
   readonly makeVisible: () => void
 }
 
-/** The parts that a commit needs. */
-interface Parts {
+interface Dependencies {
   readonly backlog: Backlog
   readonly cluster: Cluster
   readonly head: HeadObject
@@ -77,7 +76,7 @@ interface Parts {
 }
 
 export class Committer {
-  private readonly parts: Parts
+  private readonly dependencies: Dependencies
   private readonly options: Options
   private readonly writer = new LogWriter()
   private queue: Array<QueuedBatch> = []
@@ -95,8 +94,8 @@ export class Committer {
   /** Called again and again while a commit waits for a flush. */
   onStall: () => void = () => {}
 
-  constructor(parts: Parts, options: Options) {
-    this.parts = parts
+  constructor(dependencies: Dependencies, options: Options) {
+    this.dependencies = dependencies
     this.options = options
   }
 
@@ -116,7 +115,7 @@ export class Committer {
 
   /** `nextLayout`, unless it is outdated. */
   get validLayout(): Layout | undefined {
-    return this.nextLayout?.shardState === this.parts.localState.shardState ? this.nextLayout : undefined
+    return this.nextLayout?.shardState === this.dependencies.localState.shardState ? this.nextLayout : undefined
   }
 
   /** Waits for the write in flight, and refuses all others. */
@@ -133,7 +132,7 @@ export class Committer {
     while (this.queue.length > 0 || this.layoutWaiters.length > 0) {
       if (this.layoutWaiters.length > 0) await this.writeLayout()
       if (this.queue.length === 0) continue
-      const batches = this.queue.splice(0, joinableCount(this.queue, this.parts.localState.limits.batchRequests))
+      const batches = this.queue.splice(0, joinableCount(this.queue, this.dependencies.localState.limits.batchRequests))
       try {
         const { makeVisible, replies } = await this.commitInParts(joinBatches(batches), 0)
         // No `await` comes between these two lines, so nobody reads a commit before its caller has the response.
@@ -142,7 +141,7 @@ export class Committer {
       } catch (error) {
         for (const { respond, requests } of batches) respond(failure(error, requests))
       }
-      this.parts.head.revealRow()
+      this.dependencies.head.revealRow()
     }
     this.isRunning = false
   }
@@ -153,13 +152,13 @@ export class Committer {
     await this.commit([])
       .then(({ makeVisible }) => makeVisible())
       .catch(() => {})
-    this.parts.head.revealRow()
+    this.dependencies.head.revealRow()
     for (const resolve of waiters) resolve()
   }
 
   /** Waits until flushes have made room in the log for a row of this size. Throws if they make no progress. */
   private async waitForFlush(rowBytes: number): Promise<void> {
-    const { backlog, head, localState, logReader } = this.parts
+    const { backlog, head, localState, logReader } = this.dependencies
     const { maxStallMillis, storeLabel } = this.options
     head.lease.endSoon()
     let { shardState } = localState
@@ -202,7 +201,7 @@ export class Committer {
       // The next part is validated against the state after the first part, so the first must be visible now. Reads that
       // have seen its row wait until `revealRow` (`Head.ts`), and would hold up that validation.
       first.makeVisible()
-      this.parts.head.revealRow()
+      this.dependencies.head.revealRow()
       const all = await this.commitInParts(requests, middle).catch((cause: unknown) => {
         // The first part may have taken effect, so this must not look as if nothing was written.
         throw new OutcomeUnknown(cause)
@@ -216,7 +215,7 @@ export class Committer {
    * many bytes, or more cells than `maxCells`. Without requests, it writes only `validLayout`.
    */
   private async commit(requests: ReadonlyArray<CommitRequest>, maxCells = Infinity): Promise<Committed> {
-    const { backlog, cluster, logReader, localState } = this.parts
+    const { backlog, cluster, logReader, localState } = this.dependencies
     const { maxWriteBytes, retries, storeLabel } = this.options
     const catchUp = () => logReader.catchUp()
     // `isCurrent`: the log was read during this call. `unanswered` counts the writes without a response, and `losses`
@@ -242,7 +241,7 @@ export class Committer {
             replies.every(({ _tag }) => _tag !== "Committed") || (await logReader.isSafe(head.seq, loadCount))
           if (!isSafe) continue
           localState.recordOutcomes(delta.outcomes)
-          this.parts.head.lease.endSoon()
+          this.dependencies.head.lease.endSoon()
           return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible: () => {} }
         }
         const body = this.writer.encode([delta])
@@ -260,7 +259,7 @@ export class Committer {
         if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true
-        if (outcome === "lost" && ++losses >= lossesBeforeLease) await this.parts.head.lease.take(catchUp)
+        if (outcome === "lost" && ++losses >= lossesBeforeLease) await this.dependencies.head.lease.take(catchUp)
       }
     } catch (error) {
       throw unanswered > 0 ? new OutcomeUnknown(error) : error
@@ -269,7 +268,7 @@ export class Committer {
 
   /** Checks requests against the local state, and finds what they change. Loads what is not in memory. */
   private async validate(requests: ReadonlyArray<CommitRequest>) {
-    const { localState, shards } = this.parts
+    const { localState, shards } = this.dependencies
     let { keys } = Apply.needs(requests)
     for (;;) {
       if (!keys.every((key) => localState.has(key))) {
@@ -297,7 +296,7 @@ export class Committer {
    * deletes old rows, and records `validLayout`.
    */
   private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>, body: Uint8Array) {
-    const { logReader, localState } = this.parts
+    const { logReader, localState } = this.dependencies
     const { flushedTo, shards } = this.validLayout ?? head
     const keep = localState.index.firstToKeep(localState.limits.recentCommits, this.options.maxLogBytes)
     // Only flushed rows may be deleted, so the oldest row that stays is never later than `flushedTo`.
@@ -312,9 +311,9 @@ export class Committer {
       tag: randomTag()
     }
     const remove = Array.from({ length: first - head.first }, (_, i) => head.first + i)
-    this.parts.head.hideRow(next.tag)
-    const code = await this.parts.head.append(head, next, body, remove)
-    if (code < 0) this.parts.head.revealRow()
+    this.dependencies.head.hideRow(next.tag)
+    const code = await this.dependencies.head.append(head, next, body, remove)
+    if (code < 0) this.dependencies.head.revealRow()
     const makeVisible = (): void => {
       // If the whole log was loaded again meanwhile, or further rows were read, the local state has this row already.
       if (localState.loadCount === loadCount && localState.seq === head.seq) {

@@ -6,8 +6,7 @@
  * than the log says, because readers apply the changes of the log to what they find there. A flush takes effect when a
  * commit has recorded it.
  *
- * Each shard has a *mark*, an entry that says how new and how large its cells are (`shardCodec.ts`). A *layout* is the
- * list of shards that a commit records (`Committer.ts`).
+ * A *layout* is the list of shards that a commit records (`Committer.ts`).
  */
 import { randomBytes, randomInt } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
@@ -40,7 +39,7 @@ const shardBytes = 256 * 1024 * 1024
 /** Names of cells that are read at once. */
 const pageNames = 1000
 
-interface Parts {
+interface Dependencies {
   readonly backlog: Backlog
   readonly cluster: Cluster
   readonly localState: LocalState
@@ -49,7 +48,7 @@ interface Parts {
 }
 
 export class Flusher {
-  private readonly parts: Parts
+  private readonly dependencies: Dependencies
   private readonly options: Options
   private readonly lease: FlushLease
   private running: Promise<void> | undefined
@@ -60,15 +59,15 @@ export class Flusher {
   private readonly toResize = new Set<string>()
   private isClosed = false
 
-  constructor(parts: Parts, options: Options) {
-    this.parts = parts
+  constructor(dependencies: Dependencies, options: Options) {
+    this.dependencies = dependencies
     this.options = options
-    this.lease = new FlushLease(parts.cluster)
+    this.lease = new FlushLease(dependencies.cluster)
   }
 
   /** Starts a flush if it is time for one. Call it after each commit of this process, and while a commit waits. */
   flushIfDue(): void {
-    const { backlog, localState } = this.parts
+    const { backlog, localState } = this.dependencies
     if (this.running !== undefined || this.isClosed) return
     const { flushedTo, seq } = localState.head
     const isPeriodic = seq % this.options.flushRows === 0
@@ -89,7 +88,7 @@ export class Flusher {
    * processes that each commit only a little would never record a flush, and the log would grow without end.
    */
   async close(): Promise<void> {
-    const { committer } = this.parts
+    const { committer } = this.dependencies
     this.isClosed = true
     await this.running
     if (committer.validLayout !== undefined) await committer.commitLayout()
@@ -97,7 +96,7 @@ export class Flusher {
 
   /** Flushes, and then splits or drops the shards that need it. Runs under the lease. */
   private async run(isPeriodic: boolean): Promise<void> {
-    const { backlog, committer, logReader } = this.parts
+    const { backlog, committer, logReader } = this.dependencies
     // The last holder of the lease may have flushed just now.
     await logReader.catchUp()
     if (!isPeriodic && !backlog.isDue) return
@@ -119,50 +118,50 @@ export class Flusher {
    * flush may first split a shard, and then start over. `resized` lists the shards for which it has done so already.
    */
   private async flush(resized: ReadonlyArray<string> = []): Promise<boolean> {
-    const { cluster, committer, logReader, localState } = this.parts
+    const { cluster, committer, logReader, localState } = this.dependencies
     const { head, loadCount, shardState } = localState
     const { seq, shards } = head
-    const parts = Map.groupBy(localState.unflushed.entries(), ({ key }) => shardOf(shards, key))
+    const byShard = Map.groupBy(localState.unflushed.entries(), ({ key }) => shardOf(shards, key))
     if (!(await logReader.isSafe(seq, loadCount))) return false
-    for (const [i, part] of parts) {
+    for (const [i, changes] of byShard) {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return false
-      // Reads the log again in two cases. If `mark.since` is above `seq`, the shard was written for a row that this
-      // process has not read. If the shard has no mark (`writes` is 0), it may have been dropped, and a write would
+      // Reads the log again in two cases. If `header.since` is above `seq`, the shard was written for a row that this
+      // process has not read. If the shard has no header (`writes` is 0), it may have been dropped, and a write would
       // create it again, with only some of its cells.
-      if (writer.mark.since > seq || writer.mark.writes === 0) await logReader.catchUp()
+      if (writer.header.since > seq || writer.header.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
       if (localState.shardState !== shardState) return false
       // A shard can be overdue for its split: a process puts off splits while writers wait, and a short-lived process
       // may end before it gets to them. So a shard that would overflow is split before it is written. Each flush tries
       // that only once for a shard. If the unflushed changes delete the upper half of the shard, the split has nothing
       // to move, and would fail each time.
-      if (this.wouldOverflow(writer, part) && !resized.includes(object)) {
+      if (this.wouldOverflow(writer, changes) && !resized.includes(object)) {
         await this.resize(object)
         return !this.isClosed && this.flush([...resized, object])
       }
-      // If `mark.since` is still ahead of the log, the log was restored from an older copy. The row numbers in the mark
-      // then mean other rows than those of this log, so the flush stops.
-      if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return false
+      // If `header.since` is still ahead of the log, the log was restored from an older copy. The row numbers in the
+      // header then mean other rows than those of this log, so the flush stops.
+      if (writer.header.since > localState.seq || !(await writer.flush(changes, seq))) return false
       // The shard may be too large now. Or, if it has got only deletions, it may be empty. The first shard is never
       // dropped.
-      if (this.isLarge(writer) || (i > 0 && part.every(({ cell }) => cell === undefined))) this.toResize.add(object)
+      if (this.isLarge(writer) || (i > 0 && changes.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
     // A process may have ended before it could split or drop a shard. So each flush also checks one random shard.
     const other = randomInt(shards.length)
-    if (!parts.has(other)) this.toResize.add(shards[other]!.object)
+    if (!byShard.has(other)) this.toResize.add(shards[other]!.object)
     return true
   }
 
   /** Splits a shard until it is small enough, or drops it if it is empty. Returns `false` if this must be tried again. */
   private async resize(object: string): Promise<boolean> {
-    const { committer, localState } = this.parts
+    const { committer, localState } = this.dependencies
     for (;;) {
       const writer = await this.trim(object)
       if (writer === undefined) return rangeOf(localState.head, object) === undefined
-      const isEmpty = writer.mark.cells === 0 && object !== localState.head.shards[0]!.object
+      const isEmpty = writer.header.cells === 0 && object !== localState.head.shards[0]!.object
       if (!isEmpty && !this.isLarge(writer)) return true
       // Commits the layout of the flush first. The split or drop sets a layout of its own, which would replace it.
       if (committer.validLayout !== undefined) await committer.commitLayout()
@@ -178,7 +177,7 @@ export class Flusher {
    * tried again, for example because another process has just flushed.
    */
   private async dropIfEmpty(object: string): Promise<boolean> {
-    const { cluster, committer, localState } = this.parts
+    const { cluster, committer, localState } = this.dependencies
     const { head, shardState } = localState
     const range = rangeOf(head, object)
     if (range === undefined || range.index === 0) return true
@@ -192,7 +191,7 @@ export class Flusher {
     const before = await this.trim(head.shards[index - 1]!.object)
     if (before === undefined || localState.shardState !== shardState) return false
     // Another process may be paused in a flush that began before that split, and could still write such cells. `fence`
-    // changes the mark of the shard, so the writes of that flush fail.
+    // changes the header of the shard, so the writes of that flush fail.
     if (!(await before.fence(head.seq))) return false
     committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(index, 1), shardState }
     await committer.commitLayout()
@@ -201,31 +200,31 @@ export class Flusher {
     return true
   }
 
-  private isLarge({ mark }: ShardWriter): boolean {
-    return mark.cells > this.options.shardCells || mark.bytes > shardBytes
+  private isLarge({ header }: ShardWriter): boolean {
+    return header.cells > this.options.shardCells || header.bytes > shardBytes
   }
 
   /** Whether a shard waits for its split, and the changes could take it beyond twice its limit. */
   private wouldOverflow(writer: ShardWriter, changes: ReadonlyArray<Readonly<CellChange>>): boolean {
-    const { bytes, cells } = writer.mark
+    const { bytes, cells } = writer.header
     return (
       this.isLarge(writer) &&
       (cells + changes.length > 2 * this.options.shardCells ||
-        bytes + this.parts.localState.unflushed.bytes > 2 * shardBytes)
+        bytes + this.dependencies.localState.unflushed.bytes > 2 * shardBytes)
     )
   }
 
   /** Opens a shard, and removes the cells that a split has copied to another one. Returns `undefined` if that fails. */
   private async trim(object: string): Promise<ShardWriter | undefined> {
-    const { cluster, localState, logReader } = this.parts
+    const { cluster, localState, logReader } = this.dependencies
     const writer = await ShardWriter.open(cluster, object)
-    // The order matters: first the mark, then the log. If the next shard is dropped, this one gets its keys, and their
-    // cells must not be removed. A drop before the read of the log shows in the log. After a later drop, a flush of
-    // those keys changes the mark, so that the writes of `writer` fail.
+    // The order matters: first the header, then the log. If the next shard is dropped, this one gets its keys, and
+    // their cells must not be removed. A drop before the read of the log shows in the log. After a later drop, a flush
+    // of those keys changes the header, so that the writes of `writer` fail.
     await logReader.catchUp()
     const { head, loadCount } = localState
     const range = rangeOf(head, object)
-    if (writer === undefined || range === undefined || writer.mark.since > head.seq) return undefined
+    if (writer === undefined || range === undefined || writer.header.since > head.seq) return undefined
     if (range.end === afterAllKeys) return writer
     const isTrimmed = (await logReader.isSafe(head.seq, loadCount)) && (await writer.removeFrom(range.end, head.seq))
     return isTrimmed ? writer : undefined
@@ -233,7 +232,7 @@ export class Flusher {
 
   /** Copies the upper half of a shard to a new one, and returns that once the log names it. */
   private async split(old: ShardWriter): Promise<string | undefined> {
-    const { cluster, localState } = this.parts
+    const { cluster, localState } = this.dependencies
     const { head, loadCount } = localState
     const range = rangeOf(head, old.object)
     if (range === undefined) return undefined
@@ -255,10 +254,10 @@ export class Flusher {
   }
 
   /** Returns the key that divides the cells of a shard into two halves, or `undefined` if it can't be found now. */
-  private async middleOf({ mark, object }: ShardWriter, start: Key, end: Key): Promise<Key | undefined> {
+  private async middleOf({ header, object }: ShardWriter, start: Key, end: Key): Promise<Key | undefined> {
     let after = beforeCell(start)
-    for (let left = Math.floor(mark.cells / 2); !this.isClosed;) {
-      const found = await this.parts.cluster.read(
+    for (let left = Math.floor(header.cells / 2); !this.isClosed;) {
+      const found = await this.dependencies.cluster.read(
         object,
         [{ after, max: Math.min(left, pageNames), onlyNames: true }],
         locking.wait
@@ -302,7 +301,7 @@ export class Flusher {
     end: Key,
     loadCount: number
   ): Promise<"done" | "failed" | "unknown"> {
-    const { committer, logReader, localState } = this.parts
+    const { committer, logReader, localState } = this.dependencies
     let givenUp: "failed" | "unknown" = "failed"
     while (!this.isClosed) {
       await logReader.catchUpSafely()
@@ -320,7 +319,7 @@ export class Flusher {
       // Gives up if the new shard is empty, for two reasons. A split that moves nothing would be repeated without end.
       // And another process can drop an empty shard without writing to it. This loop would not notice that, and would
       // commit the dropped shard a second time.
-      if (created.mark.cells === 0) return givenUp
+      if (created.header.cells === 0) return givenUp
       const shards = head.shards.toSpliced(range.index + 1, 0, { start, object: created.object })
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }
       givenUp = "unknown"

@@ -21,12 +21,12 @@ import {
   indexPrefix,
   keyOf,
   keyOfIndexName,
-  markName
+  shardHeaderName
 } from "./omapKeys.ts"
 import { PageSize } from "./PageSize.ts"
 import { codes, partlyRestored, toStoreError, outcomeOf } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
-import { decodeCell, decodeMark } from "./shardCodec.ts"
+import { decodeCell, decodeShardHeader } from "./shardCodec.ts"
 import { afterAllKeys } from "./Unflushed.ts"
 
 /** Entries that a Ceph storage server (OSD) returns at most. */
@@ -36,7 +36,7 @@ const maxEntries = 1024
 const readAheadCells = 16
 
 /** The keys from `start` up to `end` in the shard `object`. */
-interface Part {
+interface ShardRange {
   readonly object: string
   readonly start: Key
   readonly end: Key
@@ -80,18 +80,18 @@ export class Shards {
       const missing = keys.filter((key) => !localState.has(key))
       if (missing.length === 0) return
       const { shards } = localState.head
-      const parts = new Map<number, Array<Key>>()
+      const byShard = new Map<number, Array<Key>>()
       for (const key of missing) {
         const shard = shardOf(shards, key)
-        const part = parts.get(shard)
-        if (part === undefined) parts.set(shard, [key])
-        else if (part.length < maxEntries - 1) part.push(key)
+        const shardKeys = byShard.get(shard)
+        if (shardKeys === undefined) byShard.set(shard, [key])
+        else if (shardKeys.length < maxEntries - 1) shardKeys.push(key)
       }
-      await Promise.all(Array.from(parts, ([shard, part]) => this.loadPart(shards[shard]!.object, part)))
+      await Promise.all(Array.from(byShard, ([shard, shardKeys]) => this.loadFromShard(shards[shard]!.object, shardKeys)))
     }
   }
 
-  private async loadPart(object: string, keys: ReadonlyArray<Key>): Promise<void> {
+  private async loadFromShard(object: string, keys: ReadonlyArray<Key>): Promise<void> {
     await this.read(object, { names: keys.map(cellName) }, (found) => {
       const rows = new Map(found.entries.map(decodeCell).map((row) => [row.key, row]))
       for (const key of keys) {
@@ -118,18 +118,18 @@ export class Shards {
       const { shards } = localState.head
       const i = isReverse ? shards.findLastIndex((shard) => shard.start < end) : shardOf(shards, start)
       const shard = shards[i]!
-      const part = {
+      const shardRange = {
         object: shard.object,
         start: start > shard.start ? start : shard.start,
         end: end < (shards[i + 1]?.start ?? afterAllKeys) ? end : shards[i + 1]!.start
       }
-      if (isReverse) await this.loadLast(part, pageSize)
-      else pageSize.add((await this.loadFirst(part, pageSize.next))?.rows ?? [])
+      if (isReverse) await this.loadLast(shardRange, pageSize)
+      else pageSize.add((await this.loadFirst(shardRange, pageSize.next))?.rows ?? [])
     }
   }
 
-  /** Loads the first `max` cells of a part. Returns `undefined` if the read must be retried. */
-  private loadFirst({ end, object, start }: Part, max: number): Promise<LoadedRange | undefined> {
+  /** Loads the first `max` cells of a range. Returns `undefined` if the read must be retried. */
+  private loadFirst({ end, object, start }: ShardRange, max: number): Promise<LoadedRange | undefined> {
     return this.read(object, { after: beforeCell(start), max, prefix: cellPrefix(start, end) }, (found) => {
       const loaded = loadedRangeOf(found, start, end)
       this.localState.addFromShards(loaded.start, loaded.end, loaded.rows)
@@ -137,15 +137,15 @@ export class Shards {
     })
   }
 
-  /** Loads the last page of a part. Stops if the shards change, because its keys may be in another one then. */
-  private async loadLast(part: Part, pageSize: PageSize): Promise<void> {
+  /** Loads the last page of a range. Stops if the shards change, because its keys may be in another one then. */
+  private async loadLast(shardRange: ShardRange, pageSize: PageSize): Promise<void> {
     const { shardState } = this.localState
-    const last = await this.findLast(part, pageSize.next)
+    const last = await this.findLast(shardRange, pageSize.next)
     if (last === undefined) return
     let { start } = last
-    // Asks for one more cell than `findLast` has counted, so that the same read shows where the part ends.
-    for (let max = last.cells + 1; start < part.end && this.localState.shardState === shardState; max = pageSize.next) {
-      const loaded = await this.loadFirst({ ...part, start }, max)
+    // Asks for one more cell than `findLast` has counted, so that the same read shows where the range ends.
+    for (let max = last.cells + 1; start < shardRange.end && this.localState.shardState === shardState; max = pageSize.next) {
+      const loaded = await this.loadFirst({ ...shardRange, start }, max)
       if (loaded === undefined) return
       pageSize.add(loaded.rows)
       start = loaded.end
@@ -153,13 +153,13 @@ export class Shards {
   }
 
   /**
-   * Finds the key at which the last `max` cells of a part begin, without reading values. Ceph can only read forwards.
+   * Finds the key at which the last `max` cells of a range begin, without reading values. Ceph can only read forwards.
    * So each shard has an index that lists some of its keys in descending order (`omapKeys.ts`). That index gives a key
    * near the wanted one, and the names of the cells after it give the exact one. An inexact result only makes the read
    * more expensive, and never wrong.
    */
   private async findLast(
-    { end, object, start }: Part,
+    { end, object, start }: ShardRange,
     max: number
   ): Promise<{ readonly start: Key; readonly cells: number } | undefined> {
     const steps = Math.ceil(max / cellsPerIndexEntry) + 1
@@ -178,9 +178,9 @@ export class Shards {
         (found) => found
       )
       if (page === undefined) return undefined
-      const inPart = page.entries.map(([name]) => keyOf(name)).filter((key) => key < end)
-      keys.push(...inPart)
-      if (!page.hasMore || inPart.length < page.entries.length) break
+      const inRange = page.entries.map(([name]) => keyOf(name)).filter((key) => key < end)
+      keys.push(...inRange)
+      if (!page.hasMore || inRange.length < page.entries.length) break
     }
     return keys.length > max ? { start: keys.at(-max)!, cells: max } : { start: from, cells: keys.length }
   }
@@ -189,7 +189,7 @@ export class Shards {
   private async read<A>(object: string, query: Query, use: (found: QueryResult) => A): Promise<A | undefined> {
     const { localState } = this
     const { shardState } = localState
-    const result = await this.cluster.read(object, [{ names: [markName] }, query], locking.wait)
+    const result = await this.cluster.read(object, [{ names: [shardHeaderName] }, query], locking.wait)
     if (typeof result === "number" && result !== codes.notFound) {
       if (outcomeOf(result) !== "unknown") throw toStoreError(this.storeLabel, result)
       await this.logReader.catchUp()
@@ -198,12 +198,12 @@ export class Shards {
     // The object is missing: the shard was dropped, or nothing was written to it yet. The log tells which.
     if (result === codes.notFound) await this.logReader.catchUp()
     const [first, found] = typeof result === "number" ? [nothing, nothing] : result
-    const mark = decodeMark(first!.entries[0]?.[1])
-    if (mark.since > localState.seq) {
+    const header = decodeShardHeader(first!.entries[0]?.[1])
+    if (header.since > localState.seq) {
       await this.logReader.catchUp()
       // The shard was written for a row that the log does not have even now. So the log was restored from an older copy
       // than the shard.
-      if (mark.since > localState.seq) throw partlyRestored(this.storeLabel)
+      if (header.since > localState.seq) throw partlyRestored(this.storeLabel)
       return undefined
     }
     return localState.shardState === shardState ? use(found!) : undefined

@@ -25,7 +25,7 @@ export const beforeRows = "l"
 export const seqOf = (name: string): number => Number.parseInt(name.slice(1), 16)
 
 /** The entry of a shard that says how new its cells are. It comes before them. */
-export const markName = "a"
+export const shardHeaderName = "a"
 
 const escaped = (key: Key): string =>
   // oxlint-disable-next-line no-control-regex
@@ -52,7 +52,7 @@ export const cellPrefix = (start: Key, end: Key): string => {
 }
 
 /**
- * An omap can only be read forwards. So a shard has a sparse index in descending order of keys, between its mark and
+ * An omap can only be read forwards. So a shard has a sparse index in descending order of keys, between its header and
  * its cells. A hash chooses one in this many cells for it.
  */
 export const cellsPerIndexEntry = 16

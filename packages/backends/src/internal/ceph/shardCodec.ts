@@ -1,6 +1,6 @@
 /**
  * Encodes the entries of a shard, which is a Ceph object with the cells (keys with their values) of one key range. The
- * entries are the cells and a mark that says how new they are. Pure.
+ * entries are the cells and a header that says how new they are. Pure.
  *
  * A commit first goes to the store's log, as a numbered *row* (`headCodec.ts`). A *flush* later copies the cells of
  * these rows to the shards.
@@ -13,7 +13,7 @@ import { keyOf } from "./omapKeys.ts"
  * The state of a shard. Its cells change only when it is flushed or split. While a flush is in progress, some are newer
  * than `flushedTo`, but none is newer than `since`.
  */
-export interface Mark {
+export interface ShardHeader {
   /** The shard has the cells of all rows up to this one. */
   readonly flushedTo: number
   /** Only a process that knows the rows up to this one may use the cells. */
@@ -22,24 +22,24 @@ export interface Mark {
   readonly cells: number
   readonly bytes: number
   /**
-   * Counts the writes to the object. Each write checks that the mark is unchanged, to notice other writers. A write may
-   * leave all other fields as they are, so this count makes sure that the mark changes.
+   * Counts the writes to the object. Each write checks that the header is unchanged, to notice other writers. A write
+   * may leave all other fields as they are, so this count makes sure that the header changes.
    */
   readonly writes: number
 }
 
-const noMark: Mark = { flushedTo: 0, since: 0, cells: 0, bytes: 0, writes: 0 }
+const emptyHeader: ShardHeader = { flushedTo: 0, since: 0, cells: 0, bytes: 0, writes: 0 }
 
-export const encodeMark = ({ bytes, cells, flushedTo, since, writes }: Mark): Uint8Array => {
+export const encodeShardHeader = ({ bytes, cells, flushedTo, since, writes }: ShardHeader): Uint8Array => {
   const entry = Buffer.allocUnsafe(40)
   let at = 0
   for (const number of [flushedTo, since, cells, bytes, writes]) at = entry.writeDoubleBE(number, at)
   return entry
 }
 
-/** Decodes the mark of a shard. A new shard has none. */
-export const decodeMark = (entry: Uint8Array | undefined): Mark => {
-  if (entry === undefined || entry.length === 0) return noMark
+/** Decodes the header of a shard. A new shard has none. */
+export const decodeShardHeader = (entry: Uint8Array | undefined): ShardHeader => {
+  if (entry === undefined || entry.length === 0) return emptyHeader
   const bytes = Buffer.from(entry.buffer, entry.byteOffset, entry.byteLength)
   return {
     flushedTo: bytes.readDoubleBE(0),

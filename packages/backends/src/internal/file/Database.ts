@@ -18,7 +18,7 @@ import { afterAllKeys, Block } from "./Block.ts"
 import { closeAtExit, closedAt, finishIfLast } from "./closeFile.ts"
 import { columnsOf, insertLogRow, type LogPosition, type LogRow, rowSum } from "./LogRow.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
-import * as LogMark from "./logMark.ts"
+import * as DirtyFlag from "./dirtyFlag.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
 import { OpenedFiles } from "./OpenedFiles.ts"
 import type { Journal, Presence } from "./Presence.ts"
@@ -378,7 +378,7 @@ export class Database {
   /** Closes the connection, and leaves the files as they are. */
   disconnect(): void {
     this.cancelCloseAtExit()
-    LogMark.disconnect(this.db, this.path)
+    DirtyFlag.disconnect(this.db, this.path)
   }
 
   /** Throws if a sync of the file has failed in any process. */

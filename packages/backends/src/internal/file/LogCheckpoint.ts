@@ -7,7 +7,7 @@
  * is none, and the log would grow until the disk is full. So a checkpoint of a long log waits for them.
  */
 import type { DatabaseSync } from "node:sqlite"
-import { shrinkLog } from "./logMark.ts"
+import { shrinkLog } from "./dirtyFlag.ts"
 
 /** A log is long with this many times the pages that trigger a checkpoint. */
 const longLogFactor = 16

@@ -6,7 +6,7 @@
  * would still be sound. So the view `closed` has the last row as of the last close, and the log must reach that row.
  */
 import type { DatabaseSync } from "node:sqlite"
-import * as LogMark from "./logMark.ts"
+import * as DirtyFlag from "./dirtyFlag.ts"
 import { isInUse } from "./Presence.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
@@ -39,21 +39,21 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
 }
 
 /**
- * Returns whether this process is the last one. It then has the file locked exclusively, and has removed the mark that
- * says that the file needs its write-ahead log (`logMark.ts`). Otherwise the mark and the log stay.
+ * Returns whether this process is the last one. It then has the file locked exclusively, and has removed the dirty flag
+ * (`dirtyFlag.ts`). Otherwise the flag and the log stay.
  */
 const isAlone = (db: DatabaseSync, file: string): boolean => {
-  const wasMarked = LogMark.markOf(db) !== undefined
+  const wasDirty = DirtyFlag.flagOf(db) !== undefined
   try {
-    LogMark.lockAndUnmark(db)
+    DirtyFlag.lockAndClear(db)
     // A process may have the file open although it has lost its locks (`Presence.ts`).
     if (!isInUse(file)) return true
-    if (wasMarked) LogMark.addMark(db)
-    LogMark.unlock(db)
+    if (wasDirty) DirtyFlag.addFlag(db)
+    DirtyFlag.unlock(db)
   } catch (error) {
     if (!SqliteError.isBusy(error)) throw error
   }
-  LogMark.keepLog(db, file)
+  DirtyFlag.keepLog(db, file)
   return false
 }
 

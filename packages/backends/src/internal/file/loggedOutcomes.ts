@@ -24,8 +24,8 @@ export const readOutcomes = (database: Database, first: number, limits: Limits, 
     recordOutcomes(all, decodeBatch(body, "ids"))
     all.trim(version)
   }
-  for (const { marks, name, sequenceWatermark } of known.states) {
-    for (let sequence = sequenceWatermark; sequence < sequenceWatermark + marks.length; sequence++) {
+  for (const { outcomeCodes, name, sequenceWatermark } of known.states) {
+    for (let sequence = sequenceWatermark; sequence < sequenceWatermark + outcomeCodes.length; sequence++) {
       const outcome = known.client(name)!.known(sequence)
       if (outcome !== undefined && all.client(name)?.known(sequence) === undefined)
         all.record(name, sequence, sequenceWatermark, outcome.committed, outcome.version, false)

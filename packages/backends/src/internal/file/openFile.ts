@@ -14,7 +14,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys, encodeBlock } from "./Block.ts"
 import { recordClosedAt } from "./closeFile.ts"
 import { columnsOf, insertLogRow } from "./LogRow.ts"
-import * as LogMark from "./logMark.ts"
+import * as DirtyFlag from "./dirtyFlag.ts"
 import { refuseMountPoint } from "./mountPoints.ts"
 import { createPrivate } from "./permissions.ts"
 import { isInUse, type Journal, Presence } from "./Presence.ts"
@@ -88,22 +88,22 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
   let presence: Presence | undefined
   try {
     refuseEmptiedFile(file)
-    LogMark.refuseMissingLog(file)
+    DirtyFlag.refuseMissingLog(file)
     recoverLog(file)
     createPrivate(file, options.mode)
     presence = new Presence(file, options.journal)
     const other = options.journal === "wal" ? "rollback" : "wal"
     if (isInUse(file, other)) throw otherJournal(file, other)
     db = connect(file, { timeout: options.lockMillis ?? 0 })
-    if (options.journal === "wal") LogMark.keepLog(db, file)
+    if (options.journal === "wal") DirtyFlag.keepLog(db, file)
     prepareFile(db, options)
-    if (options.journal === "wal") LogMark.markFile(db, file, options.lockMillis ?? 0)
-    LogMark.useAcceptance(db, file)
+    if (options.journal === "wal") DirtyFlag.flagFile(db, file, options.lockMillis ?? 0)
+    DirtyFlag.useAcceptance(db, file)
     return { db, presence }
   } catch (error) {
     presence?.leave()
     if (options.journal === "wal" && SqliteError.isSyncFailure(error)) SyncFailure.report(file)
-    if (db !== undefined) LogMark.disconnect(db, file)
+    if (db !== undefined) DirtyFlag.disconnect(db, file)
     throw openingError(file, error)
   }
 }
@@ -189,10 +189,10 @@ export const pragma = (db: DatabaseSync, name: string): unknown =>
 /** Sets the journal and the pragmas of a new connection, and creates the tables if the file is new. */
 const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   if (pragma(db, "page_count") !== 0) checkFormat(db, options.path)
-  // A file that was used with a write-ahead log before may still have the log mark. It needs no log from now on.
-  if (options.journal === "rollback" && LogMark.markOf(db) !== undefined) {
-    LogMark.lockAndUnmark(db)
-    LogMark.unlock(db)
+  // A file that was used with a write-ahead log before may still have the dirty flag. It needs no log from now on.
+  if (options.journal === "rollback" && DirtyFlag.flagOf(db) !== undefined) {
+    DirtyFlag.lockAndClear(db)
+    DirtyFlag.unlock(db)
   }
   db.exec(`PRAGMA page_size = ${options.pageBytes}; PRAGMA auto_vacuum = INCREMENTAL`)
   const mode = String(pragma(db, `main.journal_mode = ${options.journal === "wal" ? "WAL" : "TRUNCATE"}`))
@@ -240,7 +240,7 @@ const recoverLog = (file: string): void => {
   const db = connect(file, { timeout: 0 })
   try {
     // This fails with SQLITE_BUSY if another process has the file open. The log is in use then.
-    LogMark.lockAndUnmark(db)
+    DirtyFlag.lockAndClear(db)
     checkFormat(db, file)
     // The last process may have deleted the log before this one got the lock.
     if (hasLog && fs.existsSync(wal)) {
@@ -257,7 +257,7 @@ const recoverLog = (file: string): void => {
     // A full disk is no reason to fail if all commits were synced. The store then opens with the log as it is.
     if (!SqliteError.isFull(error) || hasFailed || UnsyncedCommits.stateOf(db) !== undefined) throw error
   } finally {
-    LogMark.disconnect(db, file)
+    DirtyFlag.disconnect(db, file)
   }
 }
 

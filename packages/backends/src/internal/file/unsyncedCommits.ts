@@ -2,7 +2,7 @@
  * Records in a store's SQLite file that it may have commits that were acknowledged without a sync. Such a commit
  * survives a crash of the process, because it is in the page cache. A power cut or a failed sync may lose it.
  *
- * The record is the table `relaxed`. It is synced before the first such commit, and a clean close deletes it. A
+ * The table `relaxed` says so. It is synced before the first such commit, and a clean close deletes it. A
  * write-ahead log that is left over when nobody has the file open means that the last process did not close it. Nobody
  * can tell a crash from a power cut then, so these commits count as lost.
  */

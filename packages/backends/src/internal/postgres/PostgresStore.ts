@@ -177,10 +177,7 @@ export class PostgresStore {
    * knows these two. The fast path is tried only for them, because it gives up on an unknown client.
    */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
-  /**
-   * The turns that this process may hold in the store. A client can hold several at once, so each is named by its
-   * client and by a number, its *slot*.
-   */
+  /** The turns that this process may hold in the store, by their `turnName`. */
   private readonly holders = new Set<string>()
   /** Whether the last commit has found a process that listens. */
   private hasListeners = false
@@ -310,14 +307,14 @@ export class PostgresStore {
     behind?: Behind
   ): Effect.Effect<A, StoreError> {
     const { clock, server } = this.options
-    const mark = clock.mark()
+    const sentMillis = clock.monotonicMillis()
     const sent = server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0, behind)
     return Effect.matchEffect(sent, {
       onFailure: (failure) => Effect.fail(toError(failure)),
       onSuccess: (response) => {
         const { seconds } = response.rows[0]!
         // The fast path has no results if it gives up.
-        if (seconds !== null) clock.observe(Math.floor(seconds * 1000), mark)
+        if (seconds !== null) clock.observe(Math.floor(seconds * 1000), sentMillis)
         return onResponse(response)
       }
     })
@@ -344,11 +341,11 @@ export class PostgresStore {
     const batch = changes ?? encodeBatch(requests, refused, this.fronts.of, large)
     const asked = this.cache.ask()
     const use = turnUseOf(requests)
-    const turnParams = use === undefined ? noTurn : [bytesOf(use.client), arrayText(use.endedSlots)]
+    const turnParams = use === undefined ? noTurn : [bytesOf(use.client), arrayText(use.endedTurns)]
     return {
       params: [...this.seenParams, ...cacheParams(asked), ...turnParams, this.settings, ...large.params, ...batch],
       accept: (row) => {
-        use?.endedSlots.forEach((slot) => this.holders.delete(turnName(use.client, slot)))
+        use?.endedTurns.forEach((turnNumber) => this.holders.delete(turnName(use.client, turnNumber)))
         const replies = decodeReplies(row, requests, refused, limits)
         this.learn(requests, replies, row, asked)
         return replies
@@ -474,32 +471,32 @@ export class PostgresStore {
   }
 
   /**
-   * Ends the turn that this client holds in this slot, waits for a new turn on `keys`, and reads. Without keys, it only
+   * Ends this client's turn with this number, waits for a new turn on `keys`, and reads. Without keys, it only
    * ends the turn and reads. It falls back on an ordinary read if too many calls wait for turns already, or if the
    * store must be opened first.
    */
   private readInTurn<A extends Commit.ReadReply>(
-    { client, keys, slot = 0 }: Commit.TurnRequest,
+    { client, keys, turnNumber = 0 }: Commit.TurnRequest,
     params: ReadonlyArray<unknown>,
     decode: (rows: ReadonlyArray<CellsRow>) => A
   ): Effect.Effect<A, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { server } = this.options
-      if (this.holders.delete(turnName(client, slot))) {
+      if (this.holders.delete(turnName(client, turnNumber))) {
         const end = server.query(`select ${this.schema}.end_turn($1, $2, $3)::text`, [
           this.namespace,
           bytesOf(client),
-          arrayText([slot])
+          arrayText([turnNumber])
         ])
         yield* Effect.mapError(end, this.toError)
       }
       if (keys.length === 0) return yield* this.call("read_cells", params, decode)
-      this.holders.add(turnName(client, slot))
+      this.holders.add(turnName(client, turnNumber))
       const statement = this.statement("read_in_turn", [
         ...this.seenParams,
         ...params,
         bytesOf(client),
-        String(slot),
+        String(turnNumber),
         keys.map(bytesOf)
       ])
       const response = yield* Effect.mapError(server.wait<CellsRow>(...statement), this.toError)

@@ -4,9 +4,8 @@
  * The *program* is a list of numbers: for each request its `requestFields`, then its reads, ranges and writes. Indexes
  * count from 1, as in SQL, and 0 means none.
  *
- * The program has no bytes. It names the key of a cell by its *slot*, which is its index in the argument `keys`. It
- * names values and the bounds of ranges by their index in `blobs`. `sql/commitSql.ts` reads the program by the same
- * lists of fields.
+ * The program has no bytes. It names the key of a cell by its index in the argument `keys`, and values and the bounds
+ * of ranges by their index in `blobs`. `sql/commitSql.ts` reads the program by the same lists of fields.
  */
 import { tooOld } from "@weft/domain/core/commits/Apply"
 import type {
@@ -40,7 +39,7 @@ export const commitParameters: Columns = Object.entries({
   cached_channels: "bytea[]",
   value_channels: "bytea[]",
   turn_client: "bytea",
-  ended_slots: "bigint[]",
+  ended_turns: "bigint[]",
   settings: "bigint[]",
   large_references: "bytea[]",
   large_values: "bytea[]"
@@ -113,7 +112,7 @@ export const requestFields = [
  * The numbers of a read. If the request has read the write of an earlier request of this batch, `after` is the number
  * of that request, and `version` is the result of `existsAfter`. Otherwise `after` is 0.
  */
-export const readFields = ["slot", "version", "after"] as const
+export const readFields = ["keyIndex", "version", "after"] as const
 
 /**
  * The numbers of a checked range. A list of `writers` numbers follows: the requests up to `after` that may write in the
@@ -167,7 +166,7 @@ type Operands =
   | readonly [key: number, value: number, amount: number, end: number, suffix: number, front: number, version: number]
 
 class BatchWriter {
-  readonly slots = new Map<Key, number>()
+  readonly keyIndexes = new Map<Key, number>()
   readonly blobs: Array<Uint8Array> = []
   readonly program: Array<number> = []
   private readonly texts = new Map<string, number>()
@@ -191,8 +190,8 @@ class BatchWriter {
     else {
       program.push(0, turn === undefined ? 0 : 1, reads.length, ranges.length, writes.length)
       for (const { after, key, version } of reads) {
-        if (after === undefined) program.push(this.slot(key), whole(version), 0)
-        else program.push(this.slot(key), existsAfter(this.batch[after]!, key), after + 1)
+        if (after === undefined) program.push(this.keyIndex(key), whole(version), 0)
+        else program.push(this.keyIndex(key), existsAfter(this.batch[after]!, key), after + 1)
       }
       for (const range of ranges) this.range(range)
       writes.forEach((write, i) => program.push(writeKinds[write._tag], ...this.writeOperands(write, writes, i)))
@@ -211,16 +210,16 @@ class BatchWriter {
   private writeOperands(write: Write, writes: ReadonlyArray<Write>, index: number): Operands {
     switch (write._tag) {
       case "Set":
-        return [this.slot(write.key), this.value(write.value)]
+        return [this.keyIndex(write.key), this.value(write.value)]
       case "Delete":
-        return [this.slot(write.key), 0]
+        return [this.keyIndex(write.key), 0]
       case "Add":
-        return [this.slot(write.key), 0, write.delta, 0, 0, 0, 0]
+        return [this.keyIndex(write.key), 0, write.delta, 0, 0, 0, 0]
       case "Count": {
         let counted = 0
         // Calls `totalOf` only to count how many of the following writes this `Count` looks at.
         Writes.totalOf(writes, index, () => ++counted > 0)
-        return [this.slot(write.key), counted, write.delta, 0, 0, 0, 0]
+        return [this.keyIndex(write.key), counted, write.delta, 0, 0, 0, 0]
       }
       case "Append":
         return [this.text(write.prefix), this.value(write.value, true), write.index, 0, this.text(write.suffix), 0, 0]
@@ -239,8 +238,8 @@ class BatchWriter {
     return this.blobs.push(this.large.store(value, isAppended))
   }
 
-  private slot(key: Key): number {
-    return this.slots.get(key) ?? this.slots.set(key, this.slots.size + 1).size
+  private keyIndex(key: Key): number {
+    return this.keyIndexes.get(key) ?? this.keyIndexes.set(key, this.keyIndexes.size + 1).size
   }
 
   private text(text: string): number {
@@ -274,7 +273,7 @@ export const encodeBatch = (
   const to = new BatchWriter(batch, frontOf, large)
   batch.forEach((request, i) => (refused[i] === undefined ? to.request(request) : to.program.push(1)))
   const times = batch.map(({ atMillis }) => atMillis)
-  return [Array.from(to.slots.keys(), bytesOf), to.blobs, arrayText(to.program), arrayText(times)]
+  return [Array.from(to.keyIndexes.keys(), bytesOf), to.blobs, arrayText(to.program), arrayText(times)]
 }
 
 /** The part of `commitResults` that has the replies. The `taken` arrays have an element for each cell. */

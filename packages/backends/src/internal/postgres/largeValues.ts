@@ -29,11 +29,11 @@ const maxInlineBytes = 1800
 const maxPassingBytes = 256
 
 /**
- * A reference consists of the byte `mark`, the time (6 bytes), 8 random bytes for its batch, its index in that batch (4
- * bytes), and the size of its value (4 bytes). The time keeps new rows together in the index. A value that itself
- * begins with `mark` would look like a reference, so it always gets a row of its own.
+ * A reference consists of the byte `referenceTag`, the time (6 bytes), 8 random bytes for its batch, its index in that
+ * batch (4 bytes), and the size of its value (4 bytes). The time keeps new rows together in the index. A value that
+ * itself begins with `referenceTag` would look like a reference, so it always gets a row of its own.
  */
-const mark = 0xff
+const referenceTag = 0xff
 const offsets = { time: 1, random: 7, index: 15, size: 19, end: 23 }
 
 /** The large values of one call. */
@@ -44,7 +44,7 @@ export class LargeValues {
   /** Returns what the cell gets: the bytes of the value, or a new reference. */
   store({ bytes }: Value, isAppended = false): Uint8Array {
     const isPassing = isAppended || bytes[0] === codecBytes.job
-    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== mark) return asParam(bytes)
+    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== referenceTag) return asParam(bytes)
     const reference = Buffer.from(this.references[0] ?? firstReference())
     reference.writeUInt32BE(this.references.length, offsets.index)
     reference.writeUInt32BE(bytes.length, offsets.size)
@@ -60,13 +60,13 @@ export class LargeValues {
 }
 
 const firstReference = (): Buffer => {
-  const reference = Buffer.alloc(offsets.end, mark)
+  const reference = Buffer.alloc(offsets.end, referenceTag)
   reference.writeUIntBE(Date.now(), offsets.time, offsets.random - offsets.time)
   return randomFillSync(reference, offsets.random, offsets.index - offsets.random)
 }
 
 /** All references are at or above this, and all values in cells are below it. */
-const lowestReference = `'\\x${mark.toString(16)}'::bytea`
+const lowestReference = `'\\x${referenceTag.toString(16)}'::bytea`
 
 /**
  * Returns SQL for the number under which `cells` has the large values of a store. The two lowest bits of a store's id

@@ -2,7 +2,7 @@
  * Encodes the whole state of a store on a Raft node as a snapshot, chunk by chunk, and restores it. The restored store
  * gives the same replies to all further batches.
  *
- * A snapshot is a list of parts in MessagePack. Each begins with its kind: the head, a client, a recent commit, or a
+ * A snapshot is a list of records in MessagePack. Each begins with its kind: the head, a client, a recent commit, or a
  * cell (a key with its value). Clients and commits are copied at once. The cells are read bit by bit, while the store
  * goes on committing. Until the last cell is read, the store keeps the old value of each key that changes, so that the
  * snapshot shows one version.
@@ -43,7 +43,7 @@ const endOfKeys = "\uffff"
  */
 export function* encode(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Uint8Array> {
   let to = new Writer()
-  for (const write of parts(settings, memory, cells)) {
+  for (const write of records(settings, memory, cells)) {
     write(to)
     if (to.length < minChunkBytes) continue
     yield to.finish()
@@ -54,7 +54,7 @@ export function* encode(settings: Settings, memory: Memory, cells: MachineSnapsh
 
 type Write = (to: Writer) => void
 
-function* parts(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Write> {
+function* records(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Write> {
   const { commits, versionWatermark, clients, version } = memory
   yield (to) =>
     to
@@ -78,9 +78,9 @@ function* parts(settings: Settings, memory: Memory, cells: MachineSnapshot): Gen
   }
 }
 
-const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, marks, name }: ClientState): void => {
-  to.number(RecordKind.client).text(name).number(sequenceWatermark).number(versionWatermark).array(marks.length)
-  for (const mark of marks) to.number(mark)
+const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, outcomeCodes, name }: ClientState): void => {
+  to.number(RecordKind.client).text(name).number(sequenceWatermark).number(versionWatermark).array(outcomeCodes.length)
+  for (const code of outcomeCodes) to.number(code)
 }
 
 /**
@@ -116,10 +116,10 @@ export class SnapshotRestore implements ChunkRestore {
   /** Copies all values, so that none of them keeps the chunk in memory. */
   add(chunk: Uint8Array): void {
     const from = new Reader(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength))
-    while (!from.isAtEnd) this.readPart(from)
+    while (!from.isAtEnd) this.readRecord(from)
   }
 
-  private readPart(from: Reader): void {
+  private readRecord(from: Reader): void {
     switch (from.number()) {
       case RecordKind.head:
         return this.readHead(from)
@@ -127,7 +127,7 @@ export class SnapshotRestore implements ChunkRestore {
         const client = { name: from.text(), sequenceWatermark: from.number(), versionWatermark: from.number() }
         return void this.clients.push({
           ...client,
-          marks: Array.from({ length: from.array() }, () => from.number())
+          outcomeCodes: Array.from({ length: from.array() }, () => from.number())
         })
       }
       case RecordKind.commit:
@@ -138,7 +138,7 @@ export class SnapshotRestore implements ChunkRestore {
         return this.restored!.machine.cells.setValue(key, undefined, new Value(from.bytes()!), version)
       }
     }
-    throw new ProgramTooOld("the snapshot has a part of an unknown kind. Start a newer Weft")
+    throw new ProgramTooOld("the snapshot has a record of an unknown kind. Start a newer Weft")
   }
 
   private readHead(from: Reader): void {

@@ -209,7 +209,7 @@ export class Server {
   private sendCopy(pending: PendingCall): void {
     const { clock } = this.options
     const server = this.id
-    const mark = clock.mark()
+    const sentMillis = clock.monotonicMillis()
     const onFailure = (error: unknown) => this.onFailure(pending, error)
     const resend = (code: number) =>
       this.prepareResend(code, server, pending).then((isOpened) => this.retry(pending, isOpened), onFailure)
@@ -220,7 +220,7 @@ export class Server {
       try {
         const reply = new Reader(bytes)
         const code = this.readStatus(reply)
-        clock.observe(this.clockMillis, mark)
+        clock.observe(this.clockMillis, sentMillis)
         if (code === status.done) pending.succeed(this.readResponse(reply, pending.mayHaveRun))
         else void resend(code)
       } catch (error) {

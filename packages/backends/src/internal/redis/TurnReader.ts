@@ -72,7 +72,7 @@ export class TurnReader {
    */
   private queue(
     request: ReadRequest,
-    { client, keys, slot = 0 }: TurnRequest,
+    { client, keys, turnNumber = 0 }: TurnRequest,
     asked: CacheRequest,
     number: number
   ): Response {
@@ -84,7 +84,7 @@ export class TurnReader {
       to.text(client).number(number).boolean(true)
       to.text(connection.isCluster ? "SPUBLISH" : "PUBLISH")
         .text(connection.channelOf(this.name))
-        .number(slot)
+        .number(turnNumber)
       beginList(to, keys.length)
       for (const key of keys) to.text(key)
     })

@@ -38,7 +38,7 @@ describeUnless(withoutStrace(), "a leftover write-ahead log", () => {
         assert.isAbove(brought, 0, "the log was not brought into the file")
         const before = calls.slice(0, brought).filter((call) => call.includes(`${left}-wal>`))
         const written = before.filter((call) => call.includes("pwrite64("))
-        // The removal of the log mark comes first, and makes the log longer.
+        // The removal of the dirty flag comes first, and makes the log longer.
         const [, length] = /, 0\) += (\d+)$/.exec(written.at(-1)!) ?? []
         assert.isAtLeast(Number(length), bytes)
         assert.include(before.slice(before.indexOf(written.at(-1)!)).join(), "fsync(")

@@ -52,7 +52,7 @@ const restarts = (): void => {
     Effect.gen(function* () {
       const { client, server } = yield* setUp()
       const before = yield* client.version
-      yield* ask(server, "vacuum full weft.marks, weft.stores, weft.log, weft.cells, weft.clients")
+      yield* ask(server, "vacuum full weft.crash_sentinels, weft.stores, weft.log, weft.cells, weft.clients")
       yield* Effect.promise(() => server.stop())
       const commit = yield* Effect.forkChild(client.set("later", "1"), { startImmediately: true })
       yield* Effect.promise(() => server.start())
@@ -82,7 +82,7 @@ const restarts = (): void => {
       const admin = yield* sessionOf(server.superuserUrl)
       const sleep = Effect.fnUntraced(function* (times: number) {
         for (let i = 0; i < times; i++) {
-          yield* admin("delete from weft.marks")
+          yield* admin("delete from weft.crash_sentinels")
           for (const client of [usual, told]) assert.strictEqual((yield* client.set("a", `${i}`))._tag, "Committed")
         }
         return [yield* epoch(usual), yield* epoch(told)] as const

@@ -141,7 +141,7 @@ withPostgres("PostgreSQL with dead rows", () => {
           return Effect.andThen(read, commit(set(key), set("updated"), { _tag: "Delete", key: `a${count - 2}` }))
         })
         yield* transaction
-        yield* ask(server, "analyze weft.cells, weft.log, weft.clients, weft.stores, weft.marks")
+        yield* ask(server, "analyze weft.cells, weft.log, weft.clients, weft.stores, weft.crash_sentinels")
         const before = yield* pagesOf(transaction)
         // They fill 300 pages.
         yield* ask(

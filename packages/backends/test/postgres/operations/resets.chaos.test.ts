@@ -13,7 +13,7 @@ import { type PostgresServer, query, runProgram } from "../../services/postgres.
 import { clientLayer } from "../withSql/support.ts"
 import { apart, ask, commitToLose, epoch, networkTo, open, serverOf, sessionOf, sleepy, untilRow } from "./support.ts"
 
-const tables = ["cells", "clients", "log", "marks", "stores"]
+const tables = ["cells", "clients", "log", "crash_sentinels", "stores"]
 
 /** Finds the tables as a test suite does. */
 const truncateAll = `do $$ begin execute (
@@ -181,7 +181,7 @@ const halfEmptied = (): void => {
     Effect.gen(function* () {
       const { url } = yield* serverOf()
       const before = yield* commitToLose(yield* open(url))
-      yield* run(url, "truncate weft.log, weft.marks")
+      yield* run(url, "truncate weft.log, weft.crash_sentinels")
       const newcomer = yield* open(url, sleepy)
       assert.deepStrictEqual([yield* newcomer.get("lost"), yield* epoch(newcomer)], ["1", epochOf(before) + 1])
       yield* run(url, "truncate weft.log")
@@ -261,7 +261,7 @@ const templates = (): void => {
     ["by files", "strategy file_copy", ""],
     ["with the same oid", "oid 50000", ""],
     ["and given rights", "", "grant connect on database shop to postgres"],
-    ["without its mark", "", "truncate weft.marks"]
+    ["without its crash sentinel", "", "truncate weft.crash_sentinels"]
   ] as const)("each reset from a template begins an epoch: copied %s", ([, options, afterwards]) =>
     Effect.gen(function* () {
       const { create, drop, url } = yield* setUp(options)

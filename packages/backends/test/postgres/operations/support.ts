@@ -70,7 +70,7 @@ export const open = (url: string, options?: PostgresBackend.Options) =>
 
 export const epoch = (client: Client) => Effect.map(client.version, epochOf)
 
-/** With this, a missing mark alone begins no epoch. So the store has to notice the loss in another way. */
+/** With this, a missing crash sentinel alone begins no epoch. So the store has to notice the loss in another way. */
 export const sleepy = { restartEpochs: 0 }
 
 /** Commits something that no earlier copy has. Returns its version. */

@@ -28,8 +28,9 @@ const maxAgeMillis = 600_000
 export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
 
 /**
- * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it takes
- * a `mark`, and it passes the time in the response to `observe`. The store must have had one response before it opens.
+ * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it reads
+ * `monotonicMillis`, and it passes that and the time in the response to `observe`. The store must have had one response
+ * before it opens.
  *
  * The estimate is an offset from the monotonic clock, so a jump of the process's own wall clock does not move it.
  */
@@ -64,28 +65,28 @@ export class StoreClock {
     this.own = own
     this.isInTest = isTestClock(own)
     this.warn = warn
-    this.observedMillis = this.mark()
+    this.observedMillis = this.monotonicMillis()
     this.offset = this.ownOffset = own.currentTimeMillisUnsafe() - this.observedMillis
   }
 
-  /** Returns the moment at which a call is sent, for `observe`. */
-  mark(): number {
+  /** Reads the process's monotonic clock. */
+  monotonicMillis(): number {
     return monotonicMillis(this.own)
   }
 
   /**
    * Corrects the estimate by a response. `millis` is the store's time in that response, in whole milliseconds since
-   * 1970. `mark` is what `mark()` returned before the call was sent.
+   * 1970. `sentMillis` is what `monotonicMillis()` returned before the call was sent.
    */
-  observe(millis: number, mark: number): void {
+  observe(millis: number, sentMillis: number): void {
     if (this.isInTest || !Number.isFinite(millis)) return
-    const now = (this.observedMillis = this.mark())
+    const now = (this.observedMillis = this.monotonicMillis())
     this.ownOffset = this.own.currentTimeMillisUnsafe() - now
     // The store has read its clock at some moment of the round trip, so the response only tells that the offset is
     // between `least` and `most`. If our offset is within these bounds, we keep it. Otherwise the time would jitter
     // with each slow response.
     const least = millis - now
-    const most = millis + 1 - mark
+    const most = millis + 1 - sentMillis
     const nearest = Math.min(most, Math.max(least, this.offset))
     this.offset = Math.abs(nearest - this.offset) > jumpMillis ? (least + most) / 2 : nearest
     const isOff = this.ownOffset > most + maxSkewMillis || this.ownOffset < least - maxSkewMillis
@@ -112,7 +113,7 @@ export class StoreClock {
 
   /** Returns the store's time, in whole milliseconds since 1970. */
   nowMillis(): number {
-    const estimate = Math.floor(this.mark() + this.offset)
+    const estimate = Math.floor(this.monotonicMillis() + this.offset)
     const own = this.own.currentTimeMillisUnsafe()
     const now = Math.abs(estimate - own) <= roundingMillis ? own : estimate
     if (now > this.lastMillis || now < this.lastMillis - jumpMillis) this.lastMillis = now
@@ -123,13 +124,13 @@ export class StoreClock {
    * Whether the process's wall clock has jumped since the last response. That may have been a sleep of the machine,
    * during which the monotonic clock stands still. Only the store can tell.
    */
-  hasJumped(mark = this.mark()): boolean {
-    return Math.abs(this.own.currentTimeMillisUnsafe() - mark - this.ownOffset) > jumpMillis
+  hasJumped(now = this.monotonicMillis()): boolean {
+    return Math.abs(this.own.currentTimeMillisUnsafe() - now - this.ownOffset) > jumpMillis
   }
 
   /** Whether the estimate needs a new response. */
   isInDoubt(): boolean {
-    const mark = this.mark()
-    return this.hasJumped(mark) || mark - this.observedMillis > maxAgeMillis
+    const now = this.monotonicMillis()
+    return this.hasJumped(now) || now - this.observedMillis > maxAgeMillis
   }
 }

@@ -40,8 +40,8 @@ export interface ReadRequest {
 }
 
 /**
- * Asks for the turn on some keys (`Turns.ts`). A client numbers its concurrent turns, and such a number is a *slot*.
- * The request first ends the client's earlier turn in the same slot. Without keys, it does only that.
+ * Asks for the turn on some keys (`Turns.ts`). The request first ends the client's earlier turn with the same number.
+ * Without keys, it does only that.
  */
 export interface TurnRequest {
   /** As in the ids of the client's commits. */
@@ -50,7 +50,7 @@ export interface TurnRequest {
    * Tells the turns of one client apart: from 0, the default, to below `maxClientTurns`. They must have no key in
    * common.
    */
-  readonly slot?: number | undefined
+  readonly turnNumber?: number | undefined
   readonly keys: ReadonlyArray<Key>
   /** The user for whom the turn counts (`maxUserTurns`). Only a server sets this, and not for an administrator. */
   readonly user?: string | undefined
@@ -245,8 +245,8 @@ export interface CommitRequest {
    * - `ends`: the same, and the client's own turn ends as soon as readers can see this batch.
    */
   readonly turn?: "obeys" | "ends" | undefined
-  /** The slot of the turn that ends. Default 0. */
-  readonly turnSlot?: number | undefined
+  /** The number of the turn that ends. Default 0. */
+  readonly turnNumber?: number | undefined
 }
 
 /** A weaker durability than the store's usual one. */

@@ -40,9 +40,9 @@ interface DeletedRange {
 
 /**
  * An element of the undo log. The log is one flat array, so a step allocates no object. Each step has `undoWidth`
- * slots: its kind (`undoWrite` and the following), its entry, and the entry's previous `kind`, `value` and `delta`.
+ * elements: its kind (`undoWrite` and the following), its entry, and the entry's previous `kind`, `value` and `delta`.
  */
-type UndoSlot = number | JournalEntry | Key | Value | undefined
+type UndoElement = number | JournalEntry | Key | Value | undefined
 const undoWidth = 5
 const undoWrite = 0
 const undoRead = 1
@@ -102,7 +102,7 @@ export class Journal {
    * The undo log of the current operation. `undefined` if the journal was empty before the operation, because a
    * rollback then simply clears everything.
    */
-  private undo: Array<UndoSlot> | undefined = undefined
+  private undo: Array<UndoElement> | undefined = undefined
   /** Lowest and highest index of the appends. */
   firstAppendIndex = noIndex
   lastAppendIndex = -1

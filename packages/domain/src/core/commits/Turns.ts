@@ -18,24 +18,21 @@ export const maxTurnWaitMillis = 5_000
 /** Most keys of one turn. */
 export const maxTurnKeys = 64
 
-/**
- * Most turns that one client holds or waits for, each in a *slot* of its own. A slot is a number from 0 that tells
- * these turns apart.
- */
+/** Most turns that one client holds or waits for. */
 export const maxClientTurns = 16
 
-/** Names the turn in one slot of a client. */
-export const turnName = (client: string, slot = 0): string => `${slot} ${client}`
+/** Names one turn of a client. */
+export const turnName = (client: string, turnNumber = 0): string => `${turnNumber} ${client}`
 
 /** Most turns that one user of a server holds or waits for. A further read is answered at once, without a turn. */
 export const maxUserTurns = 4096
 
-/** Returns the client whose requests in a batch obey turns, and the slots whose turns the batch ends. */
+/** Returns the client whose requests in a batch obey turns, and the numbers of the turns that the batch ends. */
 export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   const last = requests.findLast(({ id, turn }) => turn !== undefined && id !== undefined)
   if (last === undefined) return undefined
-  const endedSlots = requests.filter(({ turn }) => turn === "ends").map(({ turnSlot = 0 }) => turnSlot)
-  return { client: last.id!.client, endedSlots }
+  const endedTurns = requests.filter(({ turn }) => turn === "ends").map(({ turnNumber = 0 }) => turnNumber)
+  return { client: last.id!.client, endedTurns }
 }
 
 /** One request for a turn, from `join` to `leave`. `waiter` is what the store needs to answer it. */
@@ -69,10 +66,10 @@ export class TurnQueue<A> {
     return this.tickets.size
   }
 
-  /** Puts a client that has no ticket in that slot at the end of the queue. Returns whether its turn begins at once. */
-  join(client: string, keys: ReadonlyArray<Key>, waiter: A, slot?: number): boolean {
+  /** Puts a client with no ticket of that number at the end of the queue. Returns whether its turn begins at once. */
+  join(client: string, keys: ReadonlyArray<Key>, waiter: A, turnNumber?: number): boolean {
     const ticket: Ticket<A> = { client, waiter, links: [], blockedKeys: 0 }
-    this.tickets.set(turnName(client, slot), ticket)
+    this.tickets.set(turnName(client, turnNumber), ticket)
     for (const key of new Set(keys)) {
       const link: Link<A> = { key, ticket, previous: this.lastLinks.get(key), next: undefined }
       ticket.links.push(link)
@@ -85,15 +82,15 @@ export class TurnQueue<A> {
     return ticket.blockedKeys === 0
   }
 
-  waiterOf(client: string, slot?: number): A | undefined {
-    return this.tickets.get(turnName(client, slot))?.waiter
+  waiterOf(client: string, turnNumber?: number): A | undefined {
+    return this.tickets.get(turnName(client, turnNumber))?.waiter
   }
 
   /** Ends the turn or the wait of a client. Returns the waiters whose turns begin now. */
-  leave(client: string, slot?: number): ReadonlyArray<A> {
-    const ticket = this.tickets.get(turnName(client, slot))
+  leave(client: string, turnNumber?: number): ReadonlyArray<A> {
+    const ticket = this.tickets.get(turnName(client, turnNumber))
     if (ticket === undefined) return []
-    this.tickets.delete(turnName(client, slot))
+    this.tickets.delete(turnName(client, turnNumber))
     const begun: Array<Ticket<A>> = []
     for (const link of ticket.links) {
       const { key, next, previous } = link

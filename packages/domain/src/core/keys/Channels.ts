@@ -7,10 +7,10 @@
  * |---|---|---|
  * | `everything` | all keys | |
  * | a key up to its first zero byte | a collection, or a kind of Weft's own cells | `("mails")`, `(null, "lock")` |
- * | up to the end of the next string, if that names a part | a part of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
+ * | up to the end of the next string | a subset of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
  * | the last part of a wake key (`WakeKeys.ts`) | the keys that end with it | the cells of one idle worker |
  *
- * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. The keys of users'
+ * That string counts only if it follows `null`, `false`, or the kind of one of Weft's own cells. The keys of users'
  * entries follow `true`, so they never make a channel of their own.
  *
  * The Lua scripts of Redis have a copy of `channelsOf`. The laws of changes compare them.
@@ -33,10 +33,10 @@ export const collectionOf = (key: Key): Channel => key.slice(0, key.indexOf("\0"
 export const prefixOf = (key: Key): Channel => {
   const first = key.indexOf("\0") + 1
   const next = key.charCodeAt(first)
-  const isMarked = next === typeBytes.null || next === typeBytes.false
-  const mayHaveName = isMarked || key.charCodeAt(0) === typeBytes.null
-  const hasNamedPart = mayHaveName && key.charCodeAt(isMarked ? first + 1 : first) === typeBytes.string
-  return key.slice(0, (hasNamedPart && key.indexOf("\0", first) + 1) || first)
+  const isNullOrFalse = next === typeBytes.null || next === typeBytes.false
+  const mayHaveName = isNullOrFalse || key.charCodeAt(0) === typeBytes.null
+  const hasName = mayHaveName && key.charCodeAt(isNullOrFalse ? first + 1 : first) === typeBytes.string
+  return key.slice(0, (hasName && key.indexOf("\0", first) + 1) || first)
 }
 
 /** Returns the channels that a key begins with, the widest first. */

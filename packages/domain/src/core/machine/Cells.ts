@@ -1,11 +1,11 @@
 /**
- * Holds all cells of a `Machine`, the store in memory. A map has one *slot* per key, an object that is changed in
- * place, and `present` orders the keys that exist.
+ * Holds all cells of a `Machine`, the store in memory. A map has one `StoredCell` per key, which is changed in place,
+ * and `present` orders the keys that exist.
  *
- * The slot of a deleted key stays in the map for a while. If a key is deleted from a `Map` and set again many times, V8
- * gets up to 60 times slower.
+ * The `StoredCell` of a deleted key stays in the map for a while. If a key is deleted from a `Map` and set again many
+ * times, V8 gets up to 60 times slower.
  *
- * Invariants: A slot is in `present` exactly if it has a value. It is in `slotsToRemove` exactly if `isQueued`.
+ * Invariants: A `StoredCell` is in `present` exactly if it has a value. It is in `toRemove` exactly if `isQueued`.
  */
 import type { Cell, Entry, Range } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
@@ -18,16 +18,16 @@ export const cellOf = (value: Value | undefined, version: Version): Cell | undef
   value === undefined ? undefined : { value, version }
 
 /**
- * The value of a key, and the version that set it. A store has millions of slots, so to save memory, a slot makes its
+ * The value of a key, and the version that set it. A store has millions of these, so to save memory, each makes its
  * `cell` object only when it is read.
  */
-export class Slot {
+export class StoredCell {
   declare readonly key: Key
   /** `undefined`: absent since `changed`. */
   declare value: Value | undefined
   /** Version of the last commit that changed the key. */
   declare changed: Version
-  /** Whether the slot is in the queue of absent keys. */
+  /** Whether it is in the queue of absent keys. */
   isQueued = false
 
   constructor(key: Key, value: Value, changed: Version) {
@@ -41,31 +41,31 @@ export class Slot {
   }
 }
 
-/** The map keeps up to this many slots of absent keys, plus a quarter of the number of present keys. */
-const minSlotsToRemove = 1024
+/** The map keeps up to this many absent keys, plus a quarter of the number of present keys. */
+const minToRemove = 1024
 
 const noEntries: ReadonlyArray<Entry> = []
 
 export class Cells {
-  private readonly slots = new Map<Key, Slot>()
-  private readonly present = new OrderedKeys<Slot>()
-  /** Slots to be removed from the map. They were absent when they were added here. */
-  private slotsToRemove: Array<Slot> = []
-  /** Length of `slotsToRemove` at which it is next cleaned up. */
-  private maxSlotsToRemove = minSlotsToRemove
+  private readonly byKey = new Map<Key, StoredCell>()
+  private readonly present = new OrderedKeys<StoredCell>()
+  /** Cells to be removed from the map. They were absent when they were added here. */
+  private toRemove: Array<StoredCell> = []
+  /** Length of `toRemove` at which it is next cleaned up. */
+  private maxToRemove = minToRemove
 
   /** Number of present keys. */
   get size(): number {
     return this.present.size
   }
 
-  /** Number of slots in the map, including those of absent keys. */
-  get slotCount(): number {
-    return this.slots.size
+  /** Number of keys in the map, including absent ones. */
+  get keyCount(): number {
+    return this.byKey.size
   }
 
-  slot(key: Key): Slot | undefined {
-    return this.slots.get(key)
+  get(key: Key): StoredCell | undefined {
+    return this.byKey.get(key)
   }
 
   range({ end, limit, reverse, start }: Range): ReadonlyArray<Entry> {
@@ -74,55 +74,55 @@ export class Cells {
     if (max <= 0) return found
     if (max === 1 && reverse !== true) {
       // Most callers want only the first entry. An array that grows by itself would allocate room for 17.
-      const slot = this.present.first(start, end)
-      return slot === undefined ? noEntries : [{ key: slot.key, cell: slot.cell! }]
+      const stored = this.present.first(start, end)
+      return stored === undefined ? noEntries : [{ key: stored.key, cell: stored.cell! }]
     }
-    const visit = (slot: Slot): boolean => found.push({ key: slot.key, cell: slot.cell! }) < max
+    const visit = (stored: StoredCell): boolean => found.push({ key: stored.key, cell: stored.cell! }) < max
     if (reverse === true) this.present.forEachReverse(start, end, visit)
     else this.present.forEach(start, end, visit)
     return found
   }
 
-  /** Calls `visit` for the present slots of [start, end) in order, until it returns false. */
-  forEach(start: Key, end: Key, visit: (slot: Slot) => boolean): void {
+  /** Calls `visit` for the present cells of [start, end) in order, until it returns false. */
+  forEach(start: Key, end: Key, visit: (stored: StoredCell) => boolean): void {
     this.present.forEach(start, end, visit)
   }
 
-  /** Sets the value of a key at `version`. `slot` is the key's slot, if it has one. */
-  setValue(key: Key, slot: Slot | undefined, value: Value | undefined, version: Version): void {
-    if (slot === undefined) {
+  /** Sets the value of a key at `version`. `stored` is what `get` returns for it. */
+  setValue(key: Key, stored: StoredCell | undefined, value: Value | undefined, version: Version): void {
+    if (stored === undefined) {
       if (value === undefined) return
-      const newSlot = new Slot(key, value, version)
-      this.slots.set(key, newSlot)
-      this.present.insert(key, newSlot)
+      const added = new StoredCell(key, value, version)
+      this.byKey.set(key, added)
+      this.present.insert(key, added)
       return
     }
-    const before = slot.value
-    slot.value = value
-    slot.changed = version
+    const before = stored.value
+    stored.value = value
+    stored.changed = version
     if (before === undefined) {
-      if (value !== undefined) this.present.insert(key, slot)
-    } else if (value === undefined) this.markAbsent(slot)
+      if (value !== undefined) this.present.insert(key, stored)
+    } else if (value === undefined) this.markAbsent(stored)
   }
 
-  private markAbsent(slot: Slot): void {
-    this.present.remove(slot.key)
-    if (slot.isQueued) return
-    slot.isQueued = true
-    this.slotsToRemove.push(slot)
+  private markAbsent(stored: StoredCell): void {
+    this.present.remove(stored.key)
+    if (stored.isQueued) return
+    stored.isQueued = true
+    this.toRemove.push(stored)
   }
 
-  /** If there are many absent keys, removes the slots of those absent longest. Amortised O(1) per deletion. */
-  removeUnusedSlots(): void {
-    if (this.slotsToRemove.length <= this.maxSlotsToRemove) return
-    const { slotsToRemove } = this
-    const end = slotsToRemove.length - (this.maxSlotsToRemove >>> 1)
+  /** If there are many absent keys, removes those absent longest. Amortised O(1) per deletion. */
+  removeAbsentKeys(): void {
+    if (this.toRemove.length <= this.maxToRemove) return
+    const { toRemove } = this
+    const end = toRemove.length - (this.maxToRemove >>> 1)
     for (let i = 0; i < end; i++) {
-      const slot = slotsToRemove[i]!
-      if (slot.value !== undefined) slot.isQueued = false
-      else this.slots.delete(slot.key)
+      const stored = toRemove[i]!
+      if (stored.value !== undefined) stored.isQueued = false
+      else this.byKey.delete(stored.key)
     }
-    this.slotsToRemove = slotsToRemove.slice(end)
-    this.maxSlotsToRemove = minSlotsToRemove + (this.present.size >>> 2)
+    this.toRemove = toRemove.slice(end)
+    this.maxToRemove = minToRemove + (this.present.size >>> 2)
   }
 }

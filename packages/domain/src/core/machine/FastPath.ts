@@ -8,7 +8,7 @@
  */
 import type { Append, CommitRequest, Conflict, Count, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
 import * as Apply from "../commits/Apply.ts"
-import type { Cells, Slot } from "./Cells.ts"
+import type { Cells, StoredCell } from "./Cells.ts"
 import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
 import * as Limits from "../commits/Limits.ts"
@@ -79,12 +79,12 @@ export const commit = (
   if (id !== undefined) {
     const client = machine.outcomes.client(id.client)
     if (client !== undefined) {
-      // The mark encodes what is known of this id: committed, rejected or nothing (`ClientState` in `Outcomes.ts`).
-      const mark = client.mark(id.sequence)
-      if (mark > 0) return { _tag: "Committed", version: mark - 1 }
-      if (mark < 0 && mark !== forgotten) return { _tag: "Conflict", keys: [], ranges: [], version: machine.version }
+      // The code says what is known of this id: committed, rejected or nothing (`ClientState` in `Outcomes.ts`).
+      const code = client.outcomeCode(id.sequence)
+      if (code > 0) return { _tag: "Committed", version: code - 1 }
+      if (code < 0 && code !== forgotten) return { _tag: "Conflict", keys: [], ranges: [], version: machine.version }
       if (id.sequence < client.sequenceWatermark) return Apply.tooOld(machine.versionWatermark, machine.version)
-      isKnown = mark === 0
+      isKnown = code === 0
     }
   }
   if (!isOfThisEpoch && request.seal !== true) return Apply.tooOld(machine.versionWatermark, machine.version)
@@ -95,8 +95,8 @@ export const commit = (
   const { ranges, reads } = request
   for (let i = 0; i < reads.length; i++) {
     const read = reads[i]!
-    const slot = machine.cells.slot(read.key)
-    const version = slot === undefined || slot.value === undefined ? 0 : slot.changed
+    const stored = machine.cells.get(read.key)
+    const version = stored === undefined || stored.value === undefined ? 0 : stored.changed
     if (read.after !== undefined || version !== read.version)
       return validate(machine, request, batch, replies) ?? write(machine, request)
   }
@@ -157,18 +157,18 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
   const version = Version.next(machine.version)
   // Allocated at their final lengths. An array that grows by itself would allocate room for 17.
   const changes: Array<Changes[number]> = new Array(writes.length * changeWidth)
-  const slots: Array<Slot | undefined> = new Array(writes.length)
+  const storedCells: Array<StoredCell | undefined> = new Array(writes.length)
   let sums: Array<number> | undefined
   let count = 0
   for (let i = 0; i < writes.length; i++) {
     const write = writes[i]!._tag === "Count" ? additionOf(machine, writes, i) : writes[i]!
     if (write === undefined) continue
     const target = keyOf(write, version)
-    const slot = machine.cells.slot(target)
-    // The slot's key and `target` are equal, but separate strings in memory. The record of the commit takes the slot's,
+    const stored = machine.cells.get(target)
+    // `stored.key` and `target` are equal, but separate strings in memory. The record of the commit takes the first,
     // so that only one of them is kept.
-    const key = slot === undefined ? target : slot.key
-    const before = slot === undefined ? undefined : slot.value
+    const key = stored === undefined ? target : stored.key
+    const before = stored === undefined ? undefined : stored.value
     const value = newValueOf(write, before, key)
     if (value !== undefined && "_tag" in value) return reject(machine, request, value)
     if (value === undefined && before === undefined) continue
@@ -176,16 +176,16 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     const at = count * changeWidth
     changes[at] = key
     changes[at + 1] = before
-    changes[at + 2] = before === undefined ? undefined : slot!.changed
+    changes[at + 2] = before === undefined ? undefined : stored!.changed
     changes[at + 3] = value
-    slots[count++] = slot
+    storedCells[count++] = stored
   }
   if (count === 0) return committedWithoutChange(machine, request)
   if (count < writes.length) changes.length = count * changeWidth
   machine.version = version
   for (let i = 0; i < count; i++) {
     const at = i * changeWidth
-    machine.cells.setValue(changes[at] as Key, slots[i], changes[at + 3] as Value | undefined, version)
+    machine.cells.setValue(changes[at] as Key, storedCells[i], changes[at + 3] as Value | undefined, version)
   }
   machine.recent.pushChanges(request.id!, request.atMillis, sorted(changes))
   return committed(machine, request, version, sums)
@@ -193,7 +193,7 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
 
 /** Returns the addition that a `Count` makes, if any. */
 const additionOf = (machine: Machine, writes: ReadonlyArray<Write>, index: number): Write | undefined => {
-  const delta = Writes.totalOf(writes, index, (key) => machine.cells.slot(key)?.value === undefined)
+  const delta = Writes.totalOf(writes, index, (key) => machine.cells.get(key)?.value === undefined)
   return delta === 0 ? undefined : { _tag: "Add", key: (writes[index] as Count).key, delta }
 }
 
@@ -222,15 +222,15 @@ const sorted = (changes: Array<Changes[number]>): Changes => {
 const writeOne = (machine: Machine, request: CommitRequest, write: Write): Reply => {
   const version = Version.next(machine.version)
   const target = keyOf(write, version)
-  const slot: Slot | undefined = machine.cells.slot(target)
-  const key = slot === undefined ? target : slot.key
-  const before = slot === undefined ? undefined : slot.value
-  const beforeVersion = slot === undefined ? Version.none : slot.changed
+  const stored: StoredCell | undefined = machine.cells.get(target)
+  const key = stored === undefined ? target : stored.key
+  const before = stored === undefined ? undefined : stored.value
+  const beforeVersion = stored === undefined ? Version.none : stored.changed
   const value = newValueOf(write, before, key)
   if (value !== undefined && "_tag" in value) return reject(machine, request, value)
   if (value === undefined && before === undefined) return committedWithoutChange(machine, request)
   machine.version = version
-  machine.cells.setValue(key, slot, value, version)
+  machine.cells.setValue(key, stored, value, version)
   machine.recent.pushOne(request.id!, request.atMillis, key, before, beforeVersion, value)
   return committed(machine, request, version, write._tag === "Add" ? [toCounter(value!)!] : undefined)
 }

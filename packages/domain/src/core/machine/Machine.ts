@@ -82,7 +82,7 @@ export class Machine implements Apply.View {
   }
 
   cell(key: Key): Commit.Cell | undefined {
-    return this.cells.slot(key)?.cell
+    return this.cells.get(key)?.cell
   }
 
   entries(start: Key, end: Key, limit?: number): ReadonlyArray<Commit.Entry> {
@@ -108,8 +108,8 @@ export class Machine implements Apply.View {
     if (commits <= maxScannedCommits) return recent.changed(start, end, since)
     let left = commits
     let isWritten = false
-    this.cells.forEach(start, end, (slot) => {
-      isWritten = slot.changed > since
+    this.cells.forEach(start, end, (stored) => {
+      isWritten = stored.changed > since
       return !isWritten && --left > 0
     })
     if (isWritten) return true
@@ -148,7 +148,7 @@ export class Machine implements Apply.View {
   install(delta: Apply.Delta): void {
     for (const { atMillis, changes, id, version } of delta.commits) {
       this.version = version
-      for (const { after, key } of changes) this.cells.setValue(key, this.cells.slot(key), after?.value, version)
+      for (const { after, key } of changes) this.cells.setValue(key, this.cells.get(key), after?.value, version)
       this.recent.push(id, atMillis, changes)
     }
     for (const { committed, id, resolvedBelow, tookNumber, version } of delta.outcomes) {
@@ -260,7 +260,7 @@ export class Machine implements Apply.View {
   /** Forgets what exceeds the limits, and reports the batch's commits to the listeners. */
   private endBatch(): void {
     this.outcomes.trim(this.version)
-    this.cells.removeUnusedSlots()
+    this.cells.removeAbsentKeys()
     // This batch was committed by a listener, in the middle of a report. Other listeners still need the commit that is
     // being reported, so nothing is trimmed now. The running report will also cover this batch.
     if (this.isReporting) return

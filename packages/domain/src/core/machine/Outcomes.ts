@@ -24,12 +24,12 @@ export interface ClientState {
    * The outcomes of the sequences from `sequenceWatermark` on: 0 for none, v + 1 for committed at v, -(v + 1) for
    * rejected at v, and `forgotten`.
    */
-  readonly marks: ReadonlyArray<number>
+  readonly outcomeCodes: ReadonlyArray<number>
 }
 
 /**
- * The mark for "unknown". A client that seems new may be a client that the store has forgotten. The sequences before
- * its first recorded request get this mark. A request with such a sequence is refused if its `base` is below the
+ * The outcome code for "unknown". A client that seems new may be a client that the store has forgotten. The sequences
+ * before its first recorded request get this code. A request with such a sequence is refused if its `base` is below the
  * version watermark, because it may have had an outcome already.
  */
 export const forgotten = -0.5
@@ -45,8 +45,8 @@ class Client implements ClientView {
    */
   private mayBeBack: boolean
   sequenceWatermark = 0
-  /** A ring buffer with the mark of each sequence (see `ClientState`), at the index `sequence` modulo its length. */
-  private marks = new Float64Array(minWindow)
+  /** A ring buffer with the code of each sequence (see `ClientState`), at the index `sequence` modulo its length. */
+  private codes = new Float64Array(minWindow)
   /** One above the highest recorded sequence. */
   private nextSequence = 0
   /**
@@ -67,39 +67,39 @@ class Client implements ClientView {
    * their sequences, so this can be true only before the first sequence that was recorded for the client.
    */
   mayBeForgotten(sequence: number): boolean {
-    return this.mark(sequence) === forgotten
+    return this.outcomeCode(sequence) === forgotten
   }
 
   known(sequence: number): Known | undefined {
-    const mark = this.mark(sequence)
-    return mark === 0 || mark === forgotten ? undefined : { committed: mark > 0, version: Math.abs(mark) - 1 }
+    const code = this.outcomeCode(sequence)
+    return code === 0 || code === forgotten ? undefined : { committed: code > 0, version: Math.abs(code) - 1 }
   }
 
-  /** Returns the raw mark of a sequence (see `marks`). */
-  mark(sequence: number): number {
+  /** Returns the outcome code of a sequence (see `ClientState`). */
+  outcomeCode(sequence: number): number {
     return sequence < this.sequenceWatermark || sequence >= this.nextSequence
       ? 0
-      : this.marks[sequence & (this.marks.length - 1)]!
+      : this.codes[sequence & (this.codes.length - 1)]!
   }
 
-  record(sequence: number, resolvedBelow: number, mark: number, window: number): void {
+  record(sequence: number, resolvedBelow: number, code: number, window: number): void {
     const sequenceWatermark = Math.max(this.sequenceWatermark, resolvedBelow, sequence - window + 1)
     if (sequenceWatermark > this.sequenceWatermark) this.raiseWatermark(sequenceWatermark)
     if (sequence < this.sequenceWatermark) return
-    while (sequence - this.sequenceWatermark >= this.marks.length) this.grow()
+    while (sequence - this.sequenceWatermark >= this.codes.length) this.grow()
     if (this.mayBeBack) {
       this.mayBeBack = false
-      for (let s = this.sequenceWatermark; s < sequence; s++) this.marks[s & (this.marks.length - 1)] = forgotten
+      for (let s = this.sequenceWatermark; s < sequence; s++) this.codes[s & (this.codes.length - 1)] = forgotten
     }
-    this.marks[sequence & (this.marks.length - 1)] = mark
+    this.codes[sequence & (this.codes.length - 1)] = code
     if (sequence >= this.nextSequence) this.nextSequence = sequence + 1
   }
 
   /** Returns a function that sets everything back to what it is now. */
   save(): () => void {
     const { sequenceWatermark, versionWatermark, mayBeBack, nextSequence } = this
-    const marks = this.marks.slice()
-    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, marks, mayBeBack, nextSequence })
+    const codes = this.codes.slice()
+    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, codes, mayBeBack, nextSequence })
   }
 
   get state(): ClientState {
@@ -108,34 +108,34 @@ class Client implements ClientView {
       name,
       sequenceWatermark,
       versionWatermark,
-      marks: Array.from({ length: nextSequence - sequenceWatermark }, (_, i) => this.mark(sequenceWatermark + i))
+      outcomeCodes: Array.from({ length: nextSequence - sequenceWatermark }, (_, i) => this.outcomeCode(sequenceWatermark + i))
     }
   }
 
-  restore({ sequenceWatermark, versionWatermark, marks }: ClientState): void {
+  restore({ sequenceWatermark, versionWatermark, outcomeCodes }: ClientState): void {
     this.mayBeBack = false
     this.sequenceWatermark = sequenceWatermark
     this.nextSequence = sequenceWatermark
     this.versionWatermark = versionWatermark
-    for (const mark of marks) {
-      while (this.nextSequence - sequenceWatermark >= this.marks.length) this.grow()
-      this.marks[this.nextSequence++ & (this.marks.length - 1)] = mark
+    for (const code of outcomeCodes) {
+      while (this.nextSequence - sequenceWatermark >= this.codes.length) this.grow()
+      this.codes[this.nextSequence++ & (this.codes.length - 1)] = code
     }
   }
 
   private raiseWatermark(sequenceWatermark: number): void {
     const end = Math.min(sequenceWatermark, this.nextSequence)
-    if (end - this.sequenceWatermark >= this.marks.length) this.marks.fill(0)
-    else for (let s = this.sequenceWatermark; s < end; s++) this.marks[s % this.marks.length] = 0
+    if (end - this.sequenceWatermark >= this.codes.length) this.codes.fill(0)
+    else for (let s = this.sequenceWatermark; s < end; s++) this.codes[s % this.codes.length] = 0
     this.sequenceWatermark = sequenceWatermark
     if (this.nextSequence < sequenceWatermark) this.nextSequence = sequenceWatermark
   }
 
   private grow(): void {
-    const old = this.marks
+    const old = this.codes
     const grown = new Float64Array(old.length * 2)
     for (let s = this.sequenceWatermark; s < this.nextSequence; s++) grown[s % grown.length] = old[s % old.length]!
-    this.marks = grown
+    this.codes = grown
   }
 }
 

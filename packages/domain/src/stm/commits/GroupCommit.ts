@@ -547,7 +547,7 @@ export class GroupCommit {
     if (pending.opened !== undefined && pending.opened !== engine.opened) return newEpoch
     const checks = checksOf(pending, earlier)
     if (!("reads" in checks)) return checks
-    const { atMillis, base, durability, turn, turnSlot, writes } = pending
+    const { atMillis, base, durability, turn, turnNumber, writes } = pending
     if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
     invariant(!hasId(pending) || pending.sequence >= resolvedBelow, "the store keeps the outcome of a commit in flight")
     pending.status = "sent"
@@ -562,7 +562,7 @@ export class GroupCommit {
       writes,
       durability,
       turn,
-      turnSlot
+      turnNumber
     }
   }
 

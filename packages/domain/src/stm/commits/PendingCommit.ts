@@ -81,7 +81,7 @@ export class PendingCommit {
   durability: Durability | undefined = undefined
   /** What the request tells the store about turns on hot keys (`CommitRequest`). */
   turn: CommitRequest["turn"] = undefined
-  turnSlot: number | undefined = undefined
+  turnNumber: number | undefined = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
   /**

@@ -131,11 +131,11 @@ export class Line {
     const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
     for (const spots of groupsOf(wanted, busy, max - turns.size)) {
       spots.delete(allFast)
-      // The store tells the turns of one client apart by a number, their slot. This finds the lowest free one.
-      const used = new Set([...turns.keys()].map(({ slot }) => slot))
-      let slot = 0
-      while (used.has(slot)) slot++
-      const turn = new Turn(engine, waiters, spots, slot)
+      // The store tells the turns of one client apart by their numbers. This finds the lowest free one.
+      const used = new Set([...turns.keys()].map(({ turnNumber }) => turnNumber))
+      let turnNumber = 0
+      while (used.has(turnNumber)) turnNumber++
+      const turn = new Turn(engine, waiters, spots, turnNumber)
       const ended = Deferred.makeUnsafe<void>()
       const end = Effect.sync(() => {
         turns.delete(turn)

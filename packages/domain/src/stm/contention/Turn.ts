@@ -85,7 +85,7 @@ export interface MemberCommit {
   readonly status: "queued" | "sent" | "committed" | "failed"
   readonly writes: ReadonlyArray<Write>
   turn: "obeys" | "ends" | undefined
-  turnSlot: number | undefined
+  turnNumber: number | undefined
   observe(observer: () => void): void
 }
 
@@ -98,7 +98,7 @@ export interface TurnEngine extends PrioritizingEngine {
 export class Turn {
   readonly spots: ReadonlySet<Spot>
   /** Tells this turn from the other turns that this process has at the same time. */
-  readonly slot: number
+  readonly turnNumber: number
   /**
    * The waiters that this turn may still start. `members` has those that it has started, and whose bodies still run.
    */
@@ -127,11 +127,11 @@ export class Turn {
   private startMillis = Infinity
   private isStarting = false
 
-  constructor(engine: TurnEngine, waiters: Set<Place>, spots: ReadonlySet<Spot>, slot: number) {
+  constructor(engine: TurnEngine, waiters: Set<Place>, spots: ReadonlySet<Spot>, turnNumber: number) {
     this.engine = engine
     this.waiters = waiters
     this.spots = spots
-    this.slot = slot
+    this.turnNumber = turnNumber
     this.askedMillis = this.now
   }
 
@@ -193,9 +193,9 @@ export class Turn {
     })
   }
 
-  /** Each request for a turn ends the previous turn in this slot, so a request without spots only ends the turn. */
+  /** Each request ends the previous turn with this number, so a request without spots only ends the turn. */
   private requestFor(spots: ReadonlyArray<Spot>): TurnRequest {
-    return { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
+    return { client: this.engine.clientId, turnNumber: this.turnNumber, keys: spots.map(({ start }) => start) }
   }
 
   /** Returns the oldest waiters whose spots all belong to this turn. */
@@ -336,7 +336,7 @@ export class Turn {
     const last = this.commits.findLast(({ writes }) => writes.length > 0)
     if (this.isInStore && last?.status === "queued") {
       last.turn = "ends"
-      last.turnSlot = this.slot
+      last.turnNumber = this.turnNumber
     }
     if (this.sharedKey !== undefined) this.engine.sharedPriority.release(this.sharedKey)
     this.engine.groupCommit!.gatheringTurns--

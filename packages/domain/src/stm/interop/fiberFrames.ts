@@ -4,12 +4,12 @@
  *
  * Effect does not say it: the lookup of a `Cache` has a parent and its services, just as a fiber of `Effect.all` has.
  * So this file compares the source text of the functions on a fiber with that of sample fibers, whose kind is known
- * (`samples.ts`, `Marks.ts`). That works in a minified bundle, too.
+ * (`samples.ts`, `FiberSignatures.ts`). That works in a minified bundle, too.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { SharedKind } from "./defects.ts"
 import type { AnyFiber } from "./fibers.ts"
-import { Marks, type Sample } from "./Marks.ts"
+import { FiberSignatures, type Sample } from "./FiberSignatures.ts"
 import {
   firstFrameOf,
   firstObserverOf,
@@ -22,19 +22,19 @@ import {
   startOf
 } from "./samples.ts"
 
-const marksOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, missed: string) =>
+const signaturesOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, missed: string) =>
   sharedByCopies(
     name,
-    () => new Marks<Kind>(`With this version of Effect, Weft can't notice ${missed}, and upgrade Weft.`)
+    () => new FiberSignatures<Kind>(`With this version of Effect, Weft can't notice ${missed}, and upgrade Weft.`)
   ).add(sampler)
 
 const sharedWork =
   "every cache or resolver that uses a transaction of its caller. Make sure that yours use Tx.outside or Tx.resolver"
 
-const firstFrames = marksOf("firstFrames", sampleFirstFrames, sharedWork)
-const lastFrames = marksOf("lastFrames", sampleLastFrames, sharedWork)
-const starts = marksOf("fiberStarts", sampleStarts, sharedWork)
-const observers = marksOf(
+const firstFrames = signaturesOf("firstFrames", sampleFirstFrames, sharedWork)
+const lastFrames = signaturesOf("lastFrames", sampleLastFrames, sharedWork)
+const starts = signaturesOf("fiberStarts", sampleStarts, sharedWork)
+const observers = signaturesOf(
   "fiberObservers",
   sampleObservers,
   "a transaction that waits for ever under Effect.timeout or in a race. Use the option `timeout` of Tx.transactWith there"

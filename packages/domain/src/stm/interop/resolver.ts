@@ -1,7 +1,7 @@
 /**
  * Implements `Tx.resolver`. Effect collects the requests of many callers into one batch, and runs it with the services
  * of the first caller. Each request must run in the transaction of its own caller instead. So this splits a batch into
- * one *part* for each transaction, at the moment when the batch runs.
+ * one sub-batch for each transaction, at the moment when the batch runs.
  *
  * A `batchKey` would keep the callers apart, too. But it would be lost if the user added `RequestResolver.grouped`,
  * which replaces the key.
@@ -44,7 +44,7 @@ export const perTransaction = <A extends Request.Any>(
   }
 
   /** Requests outside of transactions share a batch if they run under the same locks. */
-  const partOf = (entry: Entry): object =>
+  const subBatchKeyOf = (entry: Entry): object =>
     origins.get(entry)?.attempt ??
     attemptAround(entry) ??
     Context.getOrUndefined(entry.context, Effect.Transaction) ??
@@ -62,7 +62,7 @@ export const perTransaction = <A extends Request.Any>(
     return undefined
   }
 
-  const runPart = (entries: NonEmptyArray<Entry>, key: unknown, batch: Fiber.Fiber<unknown, unknown>) =>
+  const runSubBatch = (entries: NonEmptyArray<Entry>, key: unknown, batch: Fiber.Fiber<unknown, unknown>) =>
     Effect.withFiber((fiber) => {
       assignWork(fiber, () => workOf(entries, [batch, fiber]))
       return self.runAll(entries, key)
@@ -74,14 +74,14 @@ export const perTransaction = <A extends Request.Any>(
     )
 
   const runAll = Effect.fnUntraced(function* (entries: NonEmptyArray<Entry>, key: unknown) {
-    const parts = new Map<object, NonEmptyArray<Entry>>()
+    const subBatches = new Map<object, NonEmptyArray<Entry>>()
     for (const entry of entries) {
-      const part = parts.get(partOf(entry))
-      if (part === undefined) parts.set(partOf(entry), [entry])
-      else part.push(entry)
+      const subBatch = subBatches.get(subBatchKeyOf(entry))
+      if (subBatch === undefined) subBatches.set(subBatchKeyOf(entry), [entry])
+      else subBatch.push(entry)
     }
     const batch = yield* Effect.fiber
-    yield* Fiber.awaitAll(yield* Effect.forEach(parts.values(), (part) => Effect.forkChild(runPart(part, key, batch))))
+    yield* Fiber.awaitAll(yield* Effect.forEach(subBatches.values(), (subBatch) => Effect.forkChild(runSubBatch(subBatch, key, batch))))
   })
 
   // As `RequestResolver.makeWith`, whose module would make each process load Effect's SQL and persistence.

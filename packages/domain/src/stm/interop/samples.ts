@@ -1,7 +1,7 @@
 /**
- * Runs small programs in this copy of Effect, to find the *marks* of the fibers that Weft must recognize. A mark is the
- * source text of a function that Effect has put on a fiber. Ordinary fibers are sampled too, and must not have these
- * marks. `fiberFrames.ts` compares the fibers of a program with the samples.
+ * Runs small programs in this copy of Effect, to find the signatures of the fibers that Weft must recognize. Ordinary
+ * fibers are sampled too, and must not have these signatures. `fiberFrames.ts` compares the fibers of a program with
+ * the samples.
  */
 import * as Cache from "effect/Cache"
 import * as Context from "effect/Context"
@@ -16,18 +16,18 @@ import * as Scope from "effect/Scope"
 import * as ScopedCache from "effect/ScopedCache"
 import type { SharedKind } from "./defects.ts"
 import type { AnyFiber, FiberInternals } from "./fibers.ts"
-import type { Sample } from "./Marks.ts"
+import type { Sample } from "./FiberSignatures.ts"
 
 /**
- * The mark of shared work, such as a cache's lookup: the first frame of its stack has the function that stores the
+ * The signature of shared work, such as a cache's lookup: the first frame of its stack has the function that stores the
  * result.
  */
 export const firstFrameOf = (fiber: AnyFiber): string | undefined =>
   (fiber as FiberInternals)._stack?.[0]?.onExit?.toString()
 
 /**
- * The mark of what a blocked fiber waits for. The last frame of its stack has the effect that cancels the wait, and the
- * mark is the first function in that effect.
+ * The signature of what a blocked fiber waits for. The last frame of its stack has the effect that cancels the wait,
+ * and the signature is the first function in that effect.
  */
 export const lastFrameOf = (fiber: AnyFiber): string | undefined =>
   fieldsOf((fiber as FiberInternals)._stack?.at(-1))
@@ -60,8 +60,8 @@ export const firstObserverOf = (fiber: AnyFiber): string | undefined =>
 const newScope = "a new scope"
 
 /**
- * The mark of an `RcMap`'s lookup, which has no frame of its own. It is recognized by how it starts: as a root fiber,
- * from an uninterruptible region, and with a new scope.
+ * The signature of an `RcMap`'s lookup, which has no frame of its own. It is recognized by how it starts: as a root
+ * fiber, from an uninterruptible region, and with a new scope.
  */
 export const startOf = (fiber: AnyFiber, starter: AnyFiber): string | undefined => {
   const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
@@ -72,15 +72,15 @@ export const startOf = (fiber: AnyFiber, starter: AnyFiber): string | undefined 
 /** Runs `work` in another fiber, synchronously. */
 type Start = (work: Effect.Effect<void>) => Effect.Effect<unknown, unknown, Scope.Scope>
 
-type MarkOf = (fiber: AnyFiber, starter: AnyFiber) => string | undefined
+type SignatureOf = (fiber: AnyFiber, starter: AnyFiber) => string | undefined
 
-const sampleOf = <Kind>(kind: Kind | "ordinary", markOf: MarkOf, start: Start): Sample<Kind> => {
-  let mark: string | undefined
+const sampleOf = <Kind>(kind: Kind | "ordinary", signatureOf: SignatureOf, start: Start): Sample<Kind> => {
+  let signature: string | undefined
   const run = Effect.withFiber((starter) =>
-    start(Effect.map(Effect.fiber, (fiber) => void (mark = markOf(fiber, starter))))
+    start(Effect.map(Effect.fiber, (fiber) => void (signature = signatureOf(fiber, starter))))
   )
   Effect.runFork(Effect.scoped(run))
-  return { kind, mark }
+  return { kind, signature }
 }
 
 const atOnce = { startImmediately: true }
@@ -97,7 +97,7 @@ const raceFirst: Start = (work) => Effect.timeout(work, Infinity)
 
 /**
  * Ordinary code that puts a frame with a finalizer on its stack. These are sampled because a version of Effect might
- * build its shared work from the same functions. The mark would then match ordinary fibers, too.
+ * build its shared work from the same functions. The signature would then match ordinary fibers, too.
  */
 const finalizers: ReadonlyArray<Start> = [
   Effect.scoped,
@@ -146,11 +146,11 @@ export const sampleFirstFrames = (): ReadonlyArray<Sample<SharedKind>> => [
 ]
 
 export const sampleLastFrames = (): ReadonlyArray<Sample<"request">> => {
-  const markOf = (wait: Effect.Effect<unknown>) => lastFrameOf(Effect.runFork(wait))
+  const signatureOf = (wait: Effect.Effect<unknown>) => lastFrameOf(Effect.runFork(wait))
   return [
-    { kind: "request", mark: markOf(requestTo(Effect.never)) },
-    { kind: "ordinary", mark: markOf(Deferred.await(Deferred.makeUnsafe())) },
-    { kind: "ordinary", mark: markOf(Fiber.join(Effect.runFork(Effect.never))) }
+    { kind: "request", signature: signatureOf(requestTo(Effect.never)) },
+    { kind: "ordinary", signature: signatureOf(Deferred.await(Deferred.makeUnsafe())) },
+    { kind: "ordinary", signature: signatureOf(Fiber.join(Effect.runFork(Effect.never))) }
   ]
 }
 
@@ -162,18 +162,18 @@ export const sampleObservers = (): ReadonlyArray<Sample<RaceKind>> => {
     sampleOf<RaceKind>("race", firstObserverOf, race),
     sampleOf<RaceKind>("raceFirst", firstObserverOf, raceFirst)
   ]
-  // If both kinds of race had the same mark, the valid `Effect.race(a.take, b.take)` would be refused. So report no
-  // mark at all, which makes `Marks.ts` log a warning.
-  if (races[0]!.mark === races[1]!.mark) return [{ kind: "race", mark: undefined }]
+  // If both kinds of race had the same signature, the valid `Effect.race(a.take, b.take)` would be refused. So report
+  // no signature at all, which makes `FiberSignatures.ts` log a warning.
+  if (races[0]!.signature === races[1]!.signature) return [{ kind: "race", signature: undefined }]
   return [...races, ...forks.map((start) => sampleOf<RaceKind>("ordinary", firstObserverOf, start))]
 }
 
 /**
- * Returns the known mark of an `RcMap`, and samples of ordinary fibers. `RcMap` itself is not run, because each process
- * would then have to load that module.
+ * Returns the known signature of an `RcMap`, and samples of ordinary fibers. `RcMap` itself is not run, because each
+ * process would then have to load that module.
  */
 export const sampleStarts = (): ReadonlyArray<Sample<"resource">> => [
-  { kind: "resource", mark: newScope },
+  { kind: "resource", signature: newScope },
   ...[...forks, race, raceFirst].map((start) =>
     sampleOf<"resource">("ordinary", startOf, (work) => Effect.uninterruptible(start(work)))
   )

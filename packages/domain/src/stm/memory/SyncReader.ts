@@ -76,10 +76,10 @@ export class SyncReader implements Reader {
     else if (snapshot.state !== "held" && this.sync.version !== snapshot.version) this.moveForward(attempt)
     if (snapshot.state !== "held") return undefined
     const held = snapshot.held!
-    const part = held.partFor(range ?? rangeOf(first))
+    const tracked = held.track(range ?? rangeOf(first))
     if (this.sync.version === snapshot.version) return undefined
     this.engine.past.catchUp(held)
-    const loss = held.loss ?? part.loss
+    const loss = held.loss ?? tracked.loss
     if (loss === undefined) return held
     this.engine.past.close(held, loss)
     this.goOnAfter(attempt, loss)

@@ -8,7 +8,7 @@
 import type { Change, CommitRecord, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { allKeys } from "../../core/machine/UndoLog.ts"
-import { contains, type Part } from "./Parts.ts"
+import { contains, type TrackedRange } from "./TrackedRanges.ts"
 
 /** Beyond so many bytes of recent commits, the older half is forgotten. */
 const maxRecentBytes = 4 * 1024 * 1024
@@ -22,12 +22,12 @@ const maxRanges = 64
 const bytesOf = ({ changes }: CommitRecord): number =>
   changes.reduce((sum, { before, key }) => sum + changeBytes + key.length + (before?.value.size ?? 0), 0)
 
-/** Returns few ranges that contain some parts, or `undefined` for all keys. */
-const rangesFor = (parts: ReadonlyArray<Range>): ReadonlyArray<Range> | undefined => {
+/** Returns few ranges that contain the given ones, or `undefined` for all keys. */
+const rangesFor = (trackedRanges: ReadonlyArray<Range>): ReadonlyArray<Range> | undefined => {
   const ranges: Array<Range> = []
-  for (const part of parts) {
-    if (!ranges.some((range) => contains(range, part))) ranges.push({ start: part.start, end: part.end })
-    if (ranges.length > maxRanges || contains(part, allKeys)) return undefined
+  for (const tracked of trackedRanges) {
+    if (!ranges.some((range) => contains(range, tracked))) ranges.push({ start: tracked.start, end: tracked.end })
+    if (ranges.length > maxRanges || contains(tracked, allKeys)) return undefined
   }
   return ranges
 }
@@ -42,13 +42,13 @@ export class FollowedChanges {
   private recentFrom: Version
   private recentBytes = 0
 
-  /** Serves all these parts. */
-  constructor(parts: ReadonlyArray<Part>) {
-    this.version = this.recentFrom = parts.reduce((least, each) => Math.min(least, each.knownUpTo), Infinity)
-    this.ranges = rangesFor(parts)
+  /** Serves all these ranges. */
+  constructor(trackedRanges: ReadonlyArray<TrackedRange>) {
+    this.version = this.recentFrom = trackedRanges.reduce((least, each) => Math.min(least, each.knownUpTo), Infinity)
+    this.ranges = rangesFor(trackedRanges)
   }
 
-  /** After a gap, a new part can join only if it needs none of the commits before. */
+  /** After a gap, a new range can join only if it needs none of the commits before. */
   add(change: Change): void {
     this.version = Math.max(this.version, change._tag === "Gap" ? change.to : change.version)
     if (change._tag === "Gap") [this.recent, this.recentFrom, this.recentBytes] = [[], change.to, 0]
@@ -62,17 +62,17 @@ export class FollowedChanges {
     }
   }
 
-  /** Returns the commits that a new part has missed, or `undefined` if this stream can't serve it. */
-  missedBy(part: Part): ReadonlyArray<CommitRecord> | undefined {
+  /** Returns the commits that a new range has missed, or `undefined` if this stream can't serve it. */
+  missedBy(tracked: TrackedRange): ReadonlyArray<CommitRecord> | undefined {
     const { ranges, recent } = this
-    const isCovered = ranges === undefined || ranges.some((own) => contains(own, part))
-    if (!isCovered || part.knownUpTo < this.recentFrom) return undefined
-    return recent.slice(recent.findLastIndex((record) => record.version <= part.knownUpTo) + 1)
+    const isCovered = ranges === undefined || ranges.some((own) => contains(own, tracked))
+    if (!isCovered || tracked.knownUpTo < this.recentFrom) return undefined
+    return recent.slice(recent.findLastIndex((record) => record.version <= tracked.knownUpTo) + 1)
   }
 
-  /** Whether a stream for these parts would lack one of this stream's ranges. */
-  isWiderThan(parts: ReadonlyArray<Part>): boolean {
-    const needed = rangesFor(parts)
+  /** Whether a stream for these ranges would lack one of this stream's own. */
+  isWiderThan(trackedRanges: ReadonlyArray<TrackedRange>): boolean {
+    const needed = rangesFor(trackedRanges)
     return needed !== undefined && this.ranges?.every((own) => needed.some((range) => contains(range, own))) !== true
   }
 }

@@ -2,9 +2,9 @@
  * One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it.
  *
  * A read gets the present cells from the store. It waits until the undo log has all commits between the held version
- * and that reply, and then undoes them. For this, the keys of the snapshot are divided into ranges, its *parts*
- * (`Parts.ts`). Each part records up to which version the log is complete for its keys. The snapshot, or one part, is
- * *lost* if the log can't get or keep these commits. `loss` then has the error.
+ * and that reply, and then undoes them. For this, the snapshot tracks for each of its key ranges up to which version
+ * the log is complete (`TrackedRanges.ts`). The snapshot, or one range, is *lost* if the log can't get or keep these
+ * commits. `loss` then has the error.
  */
 import * as Effect from "effect/Effect"
 import { constVoid } from "effect/Function"
@@ -19,7 +19,7 @@ import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion, keysOfCollection, type OpenSnapshot, type UndoLog } from "../../core/machine/UndoLog.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
-import { type Part, Parts } from "./Parts.ts"
+import { type TrackedRange, TrackedRanges } from "./TrackedRanges.ts"
 import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
@@ -53,10 +53,10 @@ export interface Owner {
   readonly log: UndoLog<HeldVersion>
   /** Whether reads may miss the latest commits. */
   readonly mayLag: boolean
-  /** Called when a snapshot has got a new part. */
-  serve(part: Part): void
-  /** Waits until `knownUpTo` of some parts has reached a version, or the snapshot or one of them is lost. */
-  awaitChanges(snapshot: HeldVersion, parts: ReadonlyArray<Part>, version: Version): Effect.Effect<void>
+  /** Called when a snapshot has begun to track a range. */
+  serve(tracked: TrackedRange): void
+  /** Waits until `knownUpTo` of some ranges has reached a version, or the snapshot or one of them is lost. */
+  awaitChanges(snapshot: HeldVersion, trackedRanges: ReadonlyArray<TrackedRange>, version: Version): Effect.Effect<void>
   close(snapshot: HeldVersion, loss?: SnapshotLoss): void
 }
 
@@ -66,7 +66,7 @@ export const givenVersionOf = ({ asOf }: TransactOptions): HeldVersion | undefin
 
 export class HeldVersion implements OpenSnapshot {
   readonly version: Version
-  readonly parts: Parts
+  readonly trackedRanges: TrackedRanges
   readonly interest: Interest
   /** Set when the log no longer keeps anything for this snapshot, although its reader has not closed it. */
   loss: SnapshotLoss | undefined = undefined
@@ -79,26 +79,26 @@ export class HeldVersion implements OpenSnapshot {
     this.owner = owner
     this.version = version
     this.interest = interest
-    this.parts = new Parts(version, interest.ranges)
-    for (const channel of interest.channels ?? []) this.parts.of(keysOfCollection(channel), constVoid)
+    this.trackedRanges = new TrackedRanges(version, interest.ranges)
+    for (const channel of interest.channels ?? []) this.trackedRanges.of(keysOfCollection(channel), constVoid)
   }
 
   get ranges(): ReadonlyArray<Range> {
-    return this.parts.read
+    return this.trackedRanges.read
   }
 
   mayRead(key: Key): boolean {
-    return this.interest.mayRead?.(key) !== false && this.parts.serves(key)
+    return this.interest.mayRead?.(key) !== false && this.trackedRanges.serves(key)
   }
 
-  /** Returns the part that contains a range. If that part is new, the stream of changes will follow its collection. */
-  partFor(range: Range): Part {
-    return this.parts.of(range, (part) => this.loss === undefined && this.owner.serve(part))
+  /** Returns the tracked range that contains `range`. If it is new, the stream of changes follows its collection. */
+  track(range: Range): TrackedRange {
+    return this.trackedRanges.of(range, (tracked) => this.loss === undefined && this.owner.serve(tracked))
   }
 
-  /** Like `partFor`, for each key and range of `reads`. */
-  partsFor({ keys, ranges }: Reads): ReadonlyArray<Part> {
-    return [...new Set([...keys.map(rangeOf), ...ranges].map((range) => this.partFor(range)))]
+  /** Like `track`, for each key and range of `reads`. */
+  trackAll({ keys, ranges }: Reads): ReadonlyArray<TrackedRange> {
+    return [...new Set([...keys.map(rangeOf), ...ranges].map((range) => this.track(range)))]
   }
 
   /** Adds a holder, which must call `close`, too. */
@@ -112,9 +112,9 @@ export class HeldVersion implements OpenSnapshot {
   }
 
   /**
-   * Whether the undo log has all it needs to turn data of this part, read at `version`, into that of the held version.
+   * Whether the undo log has all it needs to turn data of this range, read at `version`, into that of the held version.
    */
-  canUndo({ knownUpTo, loss }: Part, version: Version): boolean {
+  canUndo({ knownUpTo, loss }: TrackedRange, version: Version): boolean {
     const isLost = this.loss !== undefined || loss !== undefined
     return version === this.version || (this.version < version && version <= knownUpTo && !isLost)
   }
@@ -136,8 +136,8 @@ export class HeldVersion implements OpenSnapshot {
   undo(source: Source, reads: Reads, given: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const { version } = this
     const { keys, ranges } = reads
-    // Register the parts now, so that the stream of changes follows them even if this reply needs no undoing.
-    this.partsFor(reads)
+    // Register the ranges now, so that the stream of changes follows them even if this reply needs no undoing.
+    this.trackAll(reads)
     return Effect.flatMap(this.unlessOlder(source, reads, given), (reply) => {
       if (reply.version === version) return Effect.succeed({ ...reply, version })
       // A cell that was last written at or before the held version is right as it is, and needs no wait for the log.
@@ -215,12 +215,12 @@ export class HeldVersion implements OpenSnapshot {
     version: Version,
     next: () => Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
-    const parts = this.partsFor(reads)
-    if (parts.every((part) => this.canUndo(part, version))) return next()
-    const loss = parts.find((part) => part.loss !== undefined)?.loss
+    const trackedRanges = this.trackAll(reads)
+    if (trackedRanges.every((tracked) => this.canUndo(tracked, version))) return next()
+    const loss = trackedRanges.find((tracked) => tracked.loss !== undefined)?.loss
     if (loss !== undefined) this.owner.close(this, loss)
     if (this.loss !== undefined) return Effect.fail(this.loss.error)
-    const known = Effect.timeoutOrElse(this.owner.awaitChanges(this, parts, version), {
+    const known = Effect.timeoutOrElse(this.owner.awaitChanges(this, trackedRanges, version), {
       duration: probeMillis,
       orElse: () => this.readPresent(source, noReads)
     })

@@ -6,9 +6,9 @@
  * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
  * snapshot is open. A store in memory needs none, because it tells of each commit at once.
  *
- * The stream has only old values, and only of the collections that the snapshots read. So a snapshot is divided into
- * *parts* (`Parts.ts`): one for each collection that it has read, and the *reserve*, a part of all keys for what it may
- * read later. The stream *serves* or *follows* a part if it brings all its changes. For a further collection, the
+ * The stream has only old values, and only of the collections that the snapshots read. So a snapshot tracks key ranges
+ * (`TrackedRanges.ts`): one for each collection that it has read, and the *reserve*, the range of all keys for what it
+ * may read later. The stream *serves* or *follows* a range if it brings all its changes. For a further collection, the
  * stream starts anew at the snapshot's version. That works only while the store remembers that version. So before the
  * store forgets it, the stream begins to follow the reserve, too.
  *
@@ -33,12 +33,12 @@ import { Value } from "../../core/values/Value.ts"
 import { defaultSnapshotBytes } from "../client/StoreClient.ts"
 import { FollowedChanges } from "./FollowedChanges.ts"
 import { HeldVersion, type Interest, type Owner } from "./HeldVersion.ts"
-import type { Part } from "./Parts.ts"
+import type { TrackedRange } from "./TrackedRanges.ts"
 import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
  * A short reader seldom needs the stream of changes, so the stream does not start at once. But for a long reader, it
- * must start before the store forgets the reader's version. So it starts when a read needs it, or when a part has been
+ * must start before the store forgets the reader's version. So it starts when a read needs it, or when a range has been
  * open for one to two of these intervals, in milliseconds.
  */
 const checkMillis = 50
@@ -81,8 +81,8 @@ export class Past implements Owner {
   private followed: FollowedChanges | undefined = undefined
   /** The fiber of the latest stream, which may still be ending. */
   private fiber: Fiber.Fiber<unknown> | undefined = undefined
-  /** The parts that wait for the stream to serve them, and whether `check` has seen them. */
-  private readonly unfollowed = new Map<Part, boolean>()
+  /** The ranges that wait for the stream to serve them, and whether `check` has seen them. */
+  private readonly unfollowed = new Map<TrackedRange, boolean>()
   private isChecking = false
   private isLingering = false
   /** The store may soon forget the commits up to this version. */
@@ -116,20 +116,20 @@ export class Past implements Owner {
     snapshot.loss = loss ?? hasEnded
     snapshot.onEnd?.(loss?.error)
     this.log.close(snapshot)
-    for (const part of snapshot.parts.live) this.unfollowed.delete(part)
+    for (const tracked of snapshot.trackedRanges.live) this.unfollowed.delete(tracked)
     if (this.log.snapshots.size === 0) this.stop()
     else if (this.followed !== undefined) this.narrowLater()
     for (const wake of this.waiters) wake()
   }
 
-  awaitChanges(snapshot: HeldVersion, parts: ReadonlyArray<Part>, version: Version): Effect.Effect<void> {
+  awaitChanges(snapshot: HeldVersion, trackedRanges: ReadonlyArray<TrackedRange>, version: Version): Effect.Effect<void> {
     return Effect.callback((resume) => {
       if (this.sync !== undefined) this.catchUp(snapshot)
-      else if (parts.some((part) => this.unfollowed.has(part))) this.follow()
+      else if (trackedRanges.some((tracked) => this.unfollowed.has(tracked))) this.follow()
       const isOver = () =>
         snapshot.loss !== undefined ||
-        parts.some(({ loss }) => loss !== undefined) ||
-        parts.every(({ knownUpTo }) => knownUpTo >= version)
+        trackedRanges.some(({ loss }) => loss !== undefined) ||
+        trackedRanges.every(({ knownUpTo }) => knownUpTo >= version)
       if (isOver()) return resume(Effect.void)
       // The reader yields, so that it does not run in the middle of a method of this class.
       const wake = () => isOver() && this.waiters.delete(wake) && resume(Effect.yieldNow)
@@ -149,8 +149,8 @@ export class Past implements Owner {
   }
 
   private loseRange(snapshot: HeldVersion, range: Range, loss: SnapshotLoss, after?: Version): void {
-    snapshot.parts.loseRange(range, loss, after)
-    if (snapshot.parts.live.length === 0) this.close(snapshot, loss)
+    snapshot.trackedRanges.loseRange(range, loss, after)
+    if (snapshot.trackedRanges.live.length === 0) this.close(snapshot, loss)
   }
 
   private closeAll(loss: SnapshotLoss): void {
@@ -184,7 +184,7 @@ export class Past implements Owner {
    */
   catchUp(snapshot: HeldVersion): void {
     this.addNewCommits(this.sync!)
-    for (const part of snapshot.parts.live) part.knownUpTo = this.sync!.version
+    for (const tracked of snapshot.trackedRanges.live) tracked.knownUpTo = this.sync!.version
   }
 
   private addNewCommits(sync: SyncLane): void {
@@ -198,54 +198,54 @@ export class Past implements Owner {
 
   private openFollowing(snapshot: HeldVersion): void {
     this.log.open(snapshot)
-    for (const part of snapshot.parts.live) this.tryToJoin(part)
-    const unserved = this.wantedOf(snapshot).filter((part) => !part.isFollowed)
+    for (const tracked of snapshot.trackedRanges.live) this.tryToJoin(tracked)
+    const unserved = this.wantedOf(snapshot).filter((tracked) => !tracked.isFollowed)
     if (snapshot.interest.followsAtOnce === true && unserved.length > 0) this.follow()
-    else for (const part of unserved) this.serve(part)
+    else for (const tracked of unserved) this.serve(tracked)
   }
 
-  serve(part: Part): void {
-    if (this.sync !== undefined || this.tryToJoin(part)) return
-    this.unfollowed.set(part, false)
+  serve(tracked: TrackedRange): void {
+    if (this.sync !== undefined || this.tryToJoin(tracked)) return
+    this.unfollowed.set(tracked, false)
     if (this.isChecking) return
     this.isChecking = true
     this.options.fork(inBackground(Effect.repeat(Effect.sleep(checkMillis), { while: () => this.check() })))
   }
 
-  /** Returns whether the running stream serves a part from now on. */
-  private tryToJoin(part: Part): boolean {
-    if (part.isFollowed) return true
+  /** Returns whether the running stream serves a range from now on. */
+  private tryToJoin(tracked: TrackedRange): boolean {
+    if (tracked.isFollowed) return true
     const { followed } = this
-    const missed = followed?.missedBy(part)
+    const missed = followed?.missedBy(tracked)
     if (missed === undefined) return false
-    part.isFollowed = true
-    part.knownUpTo = Math.max(part.knownUpTo, followed!.version)
+    tracked.isFollowed = true
+    tracked.knownUpTo = Math.max(tracked.knownUpTo, followed!.version)
     for (const record of missed) this.add(record)
     return true
   }
 
   /**
-   * Returns the parts that the stream must serve. The reserve is usually left out, because the stream can still catch
+   * Returns the ranges that the stream must serve. The reserve is usually left out, because the stream can still catch
    * up on any collection from the store's own log. It is included once the store may soon forget the snapshot's
    * version.
    */
-  private wantedOf({ interest, parts, version }: HeldVersion): ReadonlyArray<Part> {
-    return version < this.expiring || interest.followsAtOnce === true || parts.read.length === 0
-      ? parts.live
-      : parts.read
+  private wantedOf({ interest, trackedRanges, version }: HeldVersion): ReadonlyArray<TrackedRange> {
+    return version < this.expiring || interest.followsAtOnce === true || trackedRanges.read.length === 0
+      ? trackedRanges.live
+      : trackedRanges.read
   }
 
-  private get wanted(): ReadonlyArray<Part> {
+  private get wanted(): ReadonlyArray<TrackedRange> {
     return [...this.log.snapshots].flatMap((snapshot) => this.wantedOf(snapshot))
   }
 
   /**
-   * Runs every `checkMillis` while parts wait for the stream. Restarts the stream if a part has been waiting since the
-   * previous call. Returns whether parts still wait.
+   * Runs every `checkMillis` while ranges wait for the stream. Restarts the stream if a range has been waiting since
+   * the previous call. Returns whether ranges still wait.
    */
   private check(): boolean {
     if ([...this.unfollowed.values()].includes(true)) this.follow()
-    for (const part of this.unfollowed.keys()) this.unfollowed.set(part, true)
+    for (const tracked of this.unfollowed.keys()) this.unfollowed.set(tracked, true)
     return (this.isChecking = this.unfollowed.size > 0)
   }
 
@@ -270,8 +270,8 @@ export class Past implements Owner {
     this.unfollowed.clear()
     if (this.log.snapshots.size === 0) return
     const followed = (this.followed = new FollowedChanges(this.wanted))
-    for (const { parts } of this.log.snapshots)
-      for (const part of parts.live) part.isFollowed = followed.missedBy(part) !== undefined
+    for (const { trackedRanges } of this.log.snapshots)
+      for (const tracked of trackedRanges.live) tracked.isFollowed = followed.missedBy(tracked) !== undefined
     const { ranges, version: from } = followed
     const changes = this.options.changes({ from, ranges, values: "before", progress: true, onlyReadable: true })
     const run = Stream.runForEachArray(changes, (all) => Effect.sync(() => this.receive(followed, all)))
@@ -305,9 +305,9 @@ export class Past implements Owner {
     const halfOfLog = Math.ceil(this.options.backend.capabilities.limits.recentCommits / 2)
     this.expiring = Math.max(this.expiring, followed.version - halfOfLog + 1)
     let isTooNarrow = false
-    for (const { parts, version } of this.log.snapshots)
-      for (const part of parts.live) {
-        if (part.isFollowed) part.knownUpTo = Math.max(part.knownUpTo, followed.version)
+    for (const { trackedRanges, version } of this.log.snapshots)
+      for (const tracked of trackedRanges.live) {
+        if (tracked.isFollowed) tracked.knownUpTo = Math.max(tracked.knownUpTo, followed.version)
         else isTooNarrow ||= version < this.expiring
       }
     if (gap !== undefined) this.loseAfter(followed.version, gap.reason === "epoch" ? lostInEpoch() : lostInGap())
@@ -322,13 +322,13 @@ export class Past implements Owner {
   }
 
   /**
-   * Called when the commits after `version` are missing. Only the parts that have not got past `version` are lost. A
-   * newer snapshot may need none of these commits, and an earlier stream may have brought them for some part.
+   * Called when the commits after `version` are missing. Only the ranges that have not got past `version` are lost. A
+   * newer snapshot may need none of these commits, and an earlier stream may have brought them for some range.
    */
   private loseAfter(version: Version, loss: SnapshotLoss): void {
     for (const snapshot of this.log.snapshots) {
-      snapshot.parts.loseAfter(version, loss)
-      if (snapshot.parts.live.length === 0) this.close(snapshot, loss)
+      snapshot.trackedRanges.loseAfter(version, loss)
+      if (snapshot.trackedRanges.live.length === 0) this.close(snapshot, loss)
     }
   }
 }

@@ -154,8 +154,8 @@ export class PastReader implements HeldReads {
     if (version < held.version || epochOf(version) !== epochOf(held.version)) return false
     const present = readCache.cell(key)
     if (present === "unknown") return false
-    const part = held.partFor(rangeOf(key))
-    if (!isOfVersion(present, held.version) && !held.canUndo(part, version)) return false
+    const tracked = held.track(rangeOf(key))
+    if (!isOfVersion(present, held.version) && !held.canUndo(tracked, version)) return false
     this.keepCell(key, held.cell(key, present))
     return true
   }
@@ -181,7 +181,7 @@ export class PastReader implements HeldReads {
     const commits = isSame ? [[]] : (readCache.recentKeys?.(held.version, version, [channelOf(range)]) ?? [])
     if (commits.length === 0 || commits.some((keys) => keys.some((key) => start <= key && key < end))) return false
     // Called for its side effect: the snapshot now counts this collection among those that it reads.
-    held.partFor(range)
+    held.track(range)
     this.keepRange(range, entries)
     return true
   }

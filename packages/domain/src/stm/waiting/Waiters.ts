@@ -24,7 +24,7 @@ export interface Waiter {
 
 /**
  * Keys without waiters stay in the map, and are removed together when there are more than this. If one key were deleted
- * and added again and again, each lookup in V8's Map would walk over all its deleted slots.
+ * and added again and again, each lookup in V8's Map would walk over all its deleted entries.
  */
 const maxEmptyKeys = 1024
 

@@ -4,14 +4,14 @@ import type { CommitRecord, KeyChange, Range } from "../../../src/core/commits/C
 import { allKeys } from "../../../src/core/machine/UndoLog.ts"
 import { Value } from "../../../src/core/values/Value.ts"
 import { FollowedChanges } from "../../../src/stm/past/FollowedChanges.ts"
-import { Parts } from "../../../src/stm/past/Parts.ts"
+import { TrackedRanges } from "../../../src/stm/past/TrackedRanges.ts"
 
 /** "bd" stands for the keys from b to d. */
 const rangeOf = (text: string): Range => (text === "all" ? allKeys : { start: text[0]!, end: text[1]! })
 
-const part = (knownUpTo: number, range = "all") => new Parts(knownUpTo, [rangeOf(range)]).read[0]!
+const tracked = (knownUpTo: number, range = "all") => new TrackedRanges(knownUpTo, [rangeOf(range)]).read[0]!
 
-const streamFor = (ranges: string) => new FollowedChanges(ranges.split(" ").map((range) => part(1, range)))
+const streamFor = (ranges: string) => new FollowedChanges(ranges.split(" ").map((range) => tracked(1, range)))
 
 const commit = (version: number, change: KeyChange = { key: "c" }): CommitRecord => ({
   _tag: "Commit",
@@ -22,7 +22,7 @@ const commit = (version: number, change: KeyChange = { key: "c" }): CommitRecord
 })
 
 const missedAt = (followed: FollowedChanges, version: number) =>
-  followed.missedBy(part(version))?.map((record) => record.version)
+  followed.missedBy(tracked(version))?.map((record) => record.version)
 
 it.for<[string, string, boolean]>([
   ["all", "all", true],
@@ -37,8 +37,8 @@ it.for<[string, string, boolean]>([
   ["bd", "fh", false],
   ["bd fh", "fh", true],
   ["bd fh", "bh", false]
-])("a stream for the parts %j serves one of %j: %s", ([open, needed, isServed]) => {
-  expect(streamFor(open).missedBy(part(1, needed))).toEqual(isServed ? [] : undefined)
+])("a stream for the ranges %j serves one of %j: %s", ([open, needed, isServed]) => {
+  expect(streamFor(open).missedBy(tracked(1, needed))).toEqual(isServed ? [] : undefined)
 })
 
 it.for<[string, string, boolean]>([
@@ -48,26 +48,26 @@ it.for<[string, string, boolean]>([
   ["bd fh", "fh bd", false],
   ["bd fh", "fh", true],
   ["be", "cd", true]
-])("a stream for the parts %j is wider than one for %j: %s", ([open, needed, isWider]) => {
-  expect(streamFor(open).isWiderThan(needed.split(" ").map((range) => part(1, range)))).toBe(isWider)
+])("a stream for the ranges %j is wider than one for %j: %s", ([open, needed, isWider]) => {
+  expect(streamFor(open).isWiderThan(needed.split(" ").map((range) => tracked(1, range)))).toBe(isWider)
 })
 
 it("a stream of more than 64 different ranges follows all keys", () => {
   const rangesFor = (length: number, step: number) =>
-    new FollowedChanges(Array.from({ length }, (_, i) => part(1, String.fromCharCode(i * step, i * step + 1)))).ranges
+    new FollowedChanges(Array.from({ length }, (_, i) => tracked(1, String.fromCharCode(i * step, i * step + 1)))).ranges
   expect([rangesFor(64, 1)?.length, rangesFor(65, 1), rangesFor(65, 0)?.length]).toEqual([64, undefined, 1])
 })
 
-it("a part can't join from before a gap", () => {
-  const followed = new FollowedChanges([part(10)])
+it("a range can't join from before a gap", () => {
+  const followed = new FollowedChanges([tracked(10)])
   followed.add(commit(11))
   followed.add({ _tag: "Gap", from: 11, to: 12, reason: "overrun", collections: ["c"] })
   followed.add(commit(13))
   expect([missedAt(followed, 11), missedAt(followed, 12)]).toEqual([undefined, [13]])
 })
 
-it("a stream begins at the first commit that a part lacks, and its version never falls", () => {
-  const followed = new FollowedChanges([part(9), part(5), part(7)])
+it("a stream begins at the first commit that a range lacks, and its version never falls", () => {
+  const followed = new FollowedChanges([tracked(9), tracked(5), tracked(7)])
   expect(followed.version).toBe(5)
   followed.add({ _tag: "Progress", version: 8 })
   followed.add({ _tag: "Progress", version: 6 })
@@ -84,7 +84,7 @@ it.for<Case>([
   [13, []],
   [20, []]
 ])("in a stream from version 10, a snapshot of version %i has missed %j", ([version, missed]) => {
-  const followed = new FollowedChanges([part(10)])
+  const followed = new FollowedChanges([tracked(10)])
   for (const change of [commit(11), commit(13), { _tag: "Progress", version: 15 } as const]) followed.add(change)
   expect(missedAt(followed, version)).toEqual(missed)
 })
@@ -99,7 +99,7 @@ describe("each commit replaces 1 MiB", () => {
     [6, 3, undefined],
     [6, 4, [5, 6]]
   ])("after %i commits, a snapshot of version %i has missed %j", ([count, version, missed]) => {
-    const followed = new FollowedChanges([part(0)])
+    const followed = new FollowedChanges([tracked(0)])
     for (let next = 1; next <= count; next++) followed.add(commit(next, { key: "c", before: cell }))
     expect(missedAt(followed, version)).toEqual(missed)
   })

@@ -36,7 +36,7 @@ const situations = new Situations([
   "only the first key of a cached range has changed",
   "a collection is caught up from the store's log",
   "a collection is first read after the store has forgotten the version",
-  "a snapshot outlives the loss of a part",
+  "a snapshot outlives the loss of a range",
   "a transaction runs again",
   "a transaction goes on after the loss of its snapshot",
   "a reader fails by: small undo log",
@@ -60,7 +60,7 @@ const drawSpans = (prng: Prng): readonly [KeySpan, ...Array<KeySpan>] => {
   return prng.chance(0.6) ? [first!] : [first!, second!]
 }
 
-const knownUpToOf = ({ parts }: HeldVersion) => Math.min(...parts.live.map(({ knownUpTo }) => knownUpTo))
+const knownUpToOf = ({ trackedRanges }: HeldVersion) => Math.min(...trackedRanges.live.map(({ knownUpTo }) => knownUpTo))
 
 const noteOpening = ({ streams }: World, held: HeldVersion): void => {
   const [{ version }, ranges, knownUpTo] = [held, held.interest.ranges ?? spans, knownUpToOf(held)]
@@ -83,12 +83,12 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
   noteOpening(world, held)
   let isLossNeedless = false
   let hasReadLaterEpoch = false
-  let parts = held.parts.live
+  let trackedRanges = held.trackedRanges.live
   const { onEnd } = held
   held.onEnd = (error) => {
     onEnd?.(error)
     const isGap = error !== undefined && faultOf(error) === "short store log"
-    const lost = parts.filter(({ loss }) => loss?.error === error)
+    const lost = trackedRanges.filter(({ loss }) => loss?.error === error)
     isLossNeedless =
       isGap && !faults.has("large commits") && lost.some(({ knownUpTo }) => model.machine.remembers(knownUpTo))
   }
@@ -117,14 +117,14 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
       ranges: prng.chance(0.7) ? [drawRange(prng, span)] : []
     }
     const count = held.ranges.length
-    parts = held.partsFor(reads)
-    const isLate = held.ranges.length > count && parts[0]!.knownUpTo < model.machine.version
-    situations.note("a collection is caught up from the store's log", isLate && !parts[0]!.isFollowed)
-    const isBeyondLog = !model.machine.remembers(held.version) && parts[0]!.isFollowed
+    trackedRanges = held.trackAll(reads)
+    const isLate = held.ranges.length > count && trackedRanges[0]!.knownUpTo < model.machine.version
+    situations.note("a collection is caught up from the store's log", isLate && !trackedRanges[0]!.isFollowed)
+    const isBeyondLog = !model.machine.remembers(held.version) && trackedRanges[0]!.isFollowed
     situations.note("a collection is first read after the store has forgotten the version", isLate && isBeyondLog)
     const exit = yield* Effect.exit(held.read(source, reads))
     situations.note(
-      "a snapshot outlives the loss of a part",
+      "a snapshot outlives the loss of a range",
       exit._tag === "Success" && !held.mayRead(drawKey(prng, prng.pick(ranges ?? spans)))
     )
     ok(!isLossNeedless, "A gap has ended a snapshot that lacked none of its commits")

@@ -19,7 +19,7 @@ import {
   decodeHead,
   encodeSnapshot,
   type StoredResult,
-  PartReader,
+  SectionReader,
   readSessions,
   type Session,
   type SnapshotHead
@@ -98,7 +98,7 @@ export class Replica {
   /** Bytes of the results of all sessions. */
   private resultBytes = 0
   /** The entries so far of a long command. Its last entry, of the kind `command`, has not been applied yet. */
-  private parts: Array<Entry> = []
+  private fragments: Array<Entry> = []
   private appliedIndex: Index = 0
   private codeVersion = 0
 
@@ -132,19 +132,19 @@ export class Replica {
     )
     if (entry.kind === "version") this.checkVersion(entry)
     this.appliedIndex = entry.index
-    if (entry.kind === "part") {
-      // A deposed leader may leave the parts of an incomplete command. The next leader's first entry is never a part,
-      // and drops them. So all collected parts are of one term.
-      const { term } = this.parts[0] ?? entry
-      invariant(term === entry.term, "parts of two terms never touch", () => `${entry.index}: ${term}, ${entry.term}`)
-      this.parts.push(entry)
+    if (entry.kind === "fragment") {
+      // A deposed leader may leave the fragments of an incomplete command. The next leader's first entry is never a
+      // fragment, and drops them. So all collected fragments are of one term.
+      const { term } = this.fragments[0] ?? entry
+      invariant(term === entry.term, "fragments of two terms never touch", () => `${entry.index}: ${term}, ${entry.term}`)
+      this.fragments.push(entry)
       return done
     }
-    const parts = this.parts
-    if (parts.length > 0) this.parts = []
+    const fragments = this.fragments
+    if (fragments.length > 0) this.fragments = []
     switch (entry.kind) {
       case "command":
-        return this.applyCommand(entry, parts[0]?.term === entry.term ? parts : [])
+        return this.applyCommand(entry, fragments[0]?.term === entry.term ? fragments : [])
       case "openSession":
         return this.openSession(entry)
       case "closeSession":
@@ -199,8 +199,8 @@ export class Replica {
   }
 
   /** Runs a command, unless its session has a result for it already, has ended, or has too many results. */
-  private applyCommand(entry: Entry, parts: ReadonlyArray<Entry>): Applied {
-    if (entry.session === 0) return this.answer(this.runCommand(entry, parts), false)
+  private applyCommand(entry: Entry, fragments: ReadonlyArray<Entry>): Applied {
+    if (entry.session === 0) return this.answer(this.runCommand(entry, fragments), false)
     const session = this.sessionTable.get(entry.session)
     if (session === undefined) return { _tag: "SessionUnknown", session: entry.session }
     // Delete and set again, to move the session to the end of the order of use.
@@ -221,7 +221,7 @@ export class Replica {
     if (session.results.size >= this.maxSessionResults || session.bytes >= this.maxSessionBytes) {
       return { _tag: "TooManyOutstanding" }
     }
-    const kept = this.runCommand(entry, parts)
+    const kept = this.runCommand(entry, fragments)
     session.results.set(entry.sequence, copyOf(kept))
     this.countResultBytes(session, bytesOfResult(kept))
     this.endOldestSessions(session)
@@ -237,8 +237,8 @@ export class Replica {
     return failed ? { _tag: "Failed", message, repeated } : { _tag: "Result", data, repeated }
   }
 
-  private runCommand(entry: Entry, parts: ReadonlyArray<Entry>): StoredResult {
-    const command = parts.length === 0 ? entry.data : joinBytes([...parts, entry].map(({ data }) => data))
+  private runCommand(entry: Entry, fragments: ReadonlyArray<Entry>): StoredResult {
+    const command = fragments.length === 0 ? entry.data : joinBytes([...fragments, entry].map(({ data }) => data))
     try {
       const context = { index: entry.index, term: entry.term, version: this.codeVersion }
       const data = requireBytes(this.machine.apply(command, context))
@@ -250,7 +250,7 @@ export class Replica {
   }
 
   /**
-   * Returns the state and the index of the last entry in it. If the last entries applied are parts of an incomplete
+   * Returns the state and the index of the last entry in it. If the last entries applied are fragments of an incomplete
    * command, that is the entry before them, so the index may be below `applied`. Pass it to the core as
    * `SnapshotMade.index`.
    */
@@ -261,7 +261,7 @@ export class Replica {
 
   /** The same in chunks, which are taken from the state machine as they are read. */
   snapshotChunks(): { readonly index: Index; readonly chunks: Iterable<Uint8Array> } {
-    const index = this.parts[0] === undefined ? this.appliedIndex : this.parts[0].index - 1
+    const index = this.fragments[0] === undefined ? this.appliedIndex : this.fragments[0].index - 1
     const state = this.machine.snapshot()
     // The sessions are copied now, because later commands change them while the chunks are still being read.
     const sessions = Array.from(this.sessionTable.values(), (session) => ({
@@ -280,31 +280,31 @@ export class Replica {
 
   /** The same chunk by chunk. The bytes may be cut anywhere. Nothing changes before `finish`. */
   restoreChunks(index: Index): ChunkRestore {
-    const parts = new PartReader()
+    const sections = new SectionReader()
     const table = new Map<number, Session>()
     const state = this.machine.restoreChunks?.() ?? restoreAtOnce(this.machine)
     let head: SnapshotHead | undefined
-    const take = (part: Uint8Array): void => {
+    const take = (section: Uint8Array): void => {
       if (head === undefined) {
-        head = decodeHead(part)
+        head = decodeHead(section)
         if (head.codeVersion > this.supports) throw new VersionUnsupported(head.codeVersion, this.supports, index)
-      } else if (table.size < head.sessions) readSessions(part, table)
-      else state.add(part)
+      } else if (table.size < head.sessions) readSessions(section, table)
+      else state.add(section)
     }
     return {
       add: (bytes) => {
-        parts.add(bytes)
-        for (let part = parts.next(); part !== undefined; part = parts.next()) take(part)
+        sections.add(bytes)
+        for (let section = sections.next(); section !== undefined; section = sections.next()) take(section)
       },
       finish: () => {
-        if (head === undefined || table.size < head.sessions || !parts.isEmpty)
+        if (head === undefined || table.size < head.sessions || !sections.isEmpty)
           throw new MalformedBytes("a snapshot", 0)
         state.finish()
         this.sessionTable = table
         this.resultBytes = 0
         for (const session of table.values()) this.resultBytes += session.bytes
         this.codeVersion = head.codeVersion
-        this.parts = []
+        this.fragments = []
         this.appliedIndex = index
       }
     }

@@ -49,24 +49,24 @@ const currentRefusal = (s: State, proposal: Proposal): RefusedReason | undefined
 export const commandKey = ({ sequence, session }: Proposal | Entry): string => `${session}/${sequence}`
 
 /**
- * Appends a proposal at the leader, a long command as consecutive parts. Returns the index of the last entry. If the
- * client retries a command that is not committed yet, returns the index of the first copy. Otherwise a slow cluster
+ * Appends a proposal at the leader, a long command as consecutive fragments. Returns the index of the last entry. If
+ * the client retries a command that is not committed yet, returns the index of the first copy. Otherwise a slow cluster
  * would get more and more copies, and become slower.
  */
 const appendProposal = (s: State, proposal: Proposal): Index => {
-  if (proposal.kind !== "command" || proposal.session === 0) return appendParts(s, proposal)
+  if (proposal.kind !== "command" || proposal.session === 0) return appendFragments(s, proposal)
   const key = commandKey(proposal)
-  const index = s.openCommands.get(key) ?? appendParts(s, proposal)
+  const index = s.openCommands.get(key) ?? appendFragments(s, proposal)
   s.openCommands.set(key, index)
   return index
 }
 
-const appendParts = (s: State, proposal: Proposal): Index => {
+const appendFragments = (s: State, proposal: Proposal): Index => {
   const max = s.limits.maxEntryBytes
   let { data } = proposal
   if (proposal.kind === "command") {
     while (data.length > max) {
-      appendEntry(s, "part", 0, 0, 0, data.subarray(0, max))
+      appendEntry(s, "fragment", 0, 0, 0, data.subarray(0, max))
       data = data.subarray(max)
     }
   }
@@ -75,7 +75,7 @@ const appendParts = (s: State, proposal: Proposal): Index => {
 
 const appendEntry = (
   s: State,
-  kind: "part" | Proposal["kind"],
+  kind: "fragment" | Proposal["kind"],
   session: number,
   sequence: number,
   resolved: number,

@@ -53,7 +53,7 @@ export interface ChunkRestore {
  * - `Result`: the state machine's response. `repeated`: the response was stored in the session, and the command was not
  *   applied again.
  * - `Failed`: the command threw in the state machine, which is unchanged.
- * - `SessionOpened`, `SessionClosed`, `SessionsExpired`, `VersionSwitched`, `Done` (noop, configuration, part).
+ * - `SessionOpened`, `SessionClosed`, `SessionsExpired`, `VersionSwitched`, `Done` (noop, configuration, fragment).
  * - `SessionUnknown`: the session has ended or never existed. The command was not applied. An earlier copy of it may
  *   have been.
  * - `Forgotten`: the client has already confirmed this reply. The command was not applied again.

@@ -19,14 +19,14 @@ export class MalformedBytes extends Error {
 }
 
 /** Joins byte arrays. A single one is returned as a view of the same memory. Never a `Buffer`. */
-export const joinBytes = (parts: ReadonlyArray<Uint8Array>): Uint8Array => {
-  const [only] = parts
-  if (only !== undefined && parts.length === 1) return new Uint8Array(only.buffer, only.byteOffset, only.byteLength)
-  const bytes = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
+export const joinBytes = (chunks: ReadonlyArray<Uint8Array>): Uint8Array => {
+  const [only] = chunks
+  if (only !== undefined && chunks.length === 1) return new Uint8Array(only.buffer, only.byteOffset, only.byteLength)
+  const bytes = new Uint8Array(chunks.reduce((sum, chunk) => sum + chunk.length, 0))
   let offset = 0
-  for (const part of parts) {
-    bytes.set(part, offset)
-    offset += part.length
+  for (const chunk of chunks) {
+    bytes.set(chunk, offset)
+    offset += chunk.length
   }
   return bytes
 }
@@ -73,7 +73,7 @@ export class Writer {
   }
 
   /**
-   * Runs `write`, which writes the immutable object `_source`. `PartsWriter` overrides this, to copy the bytes instead
+   * Runs `write`, which writes the immutable object `_source`. `ChunkWriter` overrides this, to copy the bytes instead
    * if the message before had the same object.
    */
   repeatable(_source: object, write: () => void): void {
@@ -141,7 +141,7 @@ export class Writer {
 }
 
 /**
- * From this length on, a `PartsWriter` returns a byte array as a part of its own, because that costs less than copying
+ * From this length on, a `ChunkWriter` returns a byte array as a chunk of its own, because that costs less than copying
  * it.
  */
 const SEPARATE_BYTES = 4096
@@ -153,7 +153,7 @@ interface Written {
 }
 
 /**
- * The buffer that all `PartsWriter`s share. Each continues where the last one has stopped, because allocating a buffer
+ * The buffer that all `ChunkWriter`s share. Each continues where the last one has stopped, because allocating a buffer
  * for each message would cost more than writing it.
  */
 const shared: { bytes: Uint8Array; used: number; written: Written | undefined } = {
@@ -164,12 +164,12 @@ const shared: { bytes: Uint8Array; used: number; written: Written | undefined } 
 const sharedBytes = 64 * 1024
 
 /**
- * A writer that returns its result in several *parts*, so that it need not copy long byte arrays. These arrays must not
- * change until the parts have been used. All such writers share one buffer, so call `parts` on one before you create
+ * A writer that returns its result in several chunks, so that it need not copy long byte arrays. These arrays must not
+ * change until the chunks have been used. All such writers share one buffer, so call `chunks` on one before you create
  * the next.
  */
-export class PartsWriter extends Writer {
-  /** The parts that are complete. The current part begins at `from` in `bytes`. */
+export class ChunkWriter extends Writer {
+  /** The chunks that are complete. The current chunk begins at `from` in `bytes`. */
   private readonly earlier: Array<Uint8Array> = []
   private from: number
   private written = shared.written
@@ -182,7 +182,7 @@ export class PartsWriter extends Writer {
     this.length += headBytes
   }
 
-  /** Continues in new memory. Only what is not in a part yet must move. */
+  /** Continues in new memory. Only what is not in a chunk yet must move. */
   protected override grow(size: number): void {
     const begun = this.bytes.subarray(this.from, this.length)
     this.bytes = new Uint8Array(Math.max(sharedBytes, 2 * (begun.length + size)))
@@ -206,18 +206,18 @@ export class PartsWriter extends Writer {
       this.length += written.bytes.length
       return
     }
-    const parts = this.earlier.length
+    const chunks = this.earlier.length
     const start = this.length - this.from
     write()
-    if (this.earlier.length > parts) return
+    if (this.earlier.length > chunks) return
     this.written = { source, bytes: this.bytes.subarray(this.from + start, this.length) }
   }
 
   /**
-   * Finishes the writer, and returns its parts. Joined, they are the bytes that `done` of a plain `Writer` would
+   * Finishes the writer, and returns its chunks. Joined, they are the bytes that `done` of a plain `Writer` would
    * return.
    */
-  parts(): ReadonlyArray<Uint8Array> {
+  chunks(): ReadonlyArray<Uint8Array> {
     shared.bytes = this.bytes
     shared.used = this.length
     shared.written = this.written

@@ -4,7 +4,7 @@
  *
  * The format is stable: add new fields and kinds only at the end, under new numbers.
  */
-import { PartsWriter, Reader, Writer } from "./Bytes.ts"
+import { ChunkWriter, Reader, Writer } from "./Bytes.ts"
 import { itemAt, readEntries, readMeta, readProposal, writeEntries, writeMeta, writeProposal } from "./EntryCodec.ts"
 import { type Message, refusedReasons } from "../Types.ts"
 
@@ -49,10 +49,10 @@ export const encodeMessage = (message: Message): Uint8Array => {
  * Like `encodeMessage`, but returns the bytes in several arrays. Long data is not copied, so it must not change until
  * the arrays have been sent. The first array begins with `headBytes` free bytes, where the transport puts its header.
  */
-export const encodeMessageParts = (message: Message, headBytes = 0): ReadonlyArray<Uint8Array> => {
-  const writer = new PartsWriter(MESSAGE_SIZE_HINT, headBytes)
+export const encodeMessageChunks = (message: Message, headBytes = 0): ReadonlyArray<Uint8Array> => {
+  const writer = new ChunkWriter(MESSAGE_SIZE_HINT, headBytes)
   writeMessage(writer, message)
-  return writer.parts()
+  return writer.chunks()
 }
 
 const writeMessage = (writer: Writer, message: Message): void => {

@@ -10,7 +10,7 @@ import type { Configuration, Entry, EntryKind, Proposal, SnapshotMeta } from "..
 /** The position in this list is the number in the stored bytes, here and in `batchCodec.ts`. Only append. */
 export const storedKinds: ReadonlyArray<EntryKind> = [
   "command",
-  "part",
+  "fragment",
   "noop",
   "configuration",
   "version",
@@ -117,7 +117,7 @@ export const writeProposal = (writer: Writer, proposal: Proposal): void => {
 
 export const readProposal = (reader: Reader): Proposal => {
   const kind = itemAt(storedKinds, reader.byte(), "a proposal kind")
-  if (kind === "part" || kind === "noop" || kind === "configuration" || kind === "corrupted") {
+  if (kind === "fragment" || kind === "noop" || kind === "configuration" || kind === "corrupted") {
     throw new MalformedBytes(`a proposal of kind ${kind}`, 0)
   }
   const session = reader.uint()

@@ -1,7 +1,7 @@
 /**
- * Encodes and decodes a snapshot of a Raft node as a sequence of parts: a head, the client sessions, and the state of the
- * user's state machine. Before each part stands its length (8 bytes). So a restore gets the same parts again, even if the
- * disk or the network returns the bytes in chunks of other sizes.
+ * Encodes and decodes a snapshot of a Raft node as a sequence of sections: a head, the client sessions, and the state
+ * of the user's state machine. Before each section stands its length (8 bytes). So a restore gets the same sections
+ * again, even if the disk or the network returns the bytes in chunks of other sizes.
  */
 import { joinBytes, MalformedBytes, Reader, Writer } from "../encoding/Bytes.ts"
 import { decodeNumber, encodeNumber } from "../membership/Configurations.ts"
@@ -10,7 +10,7 @@ import type { Index } from "../Types.ts"
 
 const FORMAT = 1
 const LENGTH_BYTES = 8
-/** Sessions are joined into parts of about this size. */
+/** Sessions are joined into sections of about this size. */
 const SESSION_PART_BYTES = 64 * 1024
 
 /** The stored result of a command: its response, or the message of its error. */
@@ -88,7 +88,7 @@ const readSession = (reader: Reader): Session => {
   return { id, lastUsed, resolved, results, bytes }
 }
 
-/** Adds the sessions of one part to the table. */
+/** Adds the sessions of one section to the table. */
 export const readSessions = (bytes: Uint8Array, table: Map<number, Session>): void => {
   for (const reader = new Reader(bytes); !reader.atEnd;) {
     const session = readSession(reader)
@@ -96,7 +96,7 @@ export const readSessions = (bytes: Uint8Array, table: Map<number, Session>): vo
   }
 }
 
-function* encodeParts(
+function* encodeSections(
   codeVersion: number,
   sessions: ReadonlyArray<Session>,
   state: Iterable<Uint8Array>
@@ -113,28 +113,28 @@ function* encodeParts(
   yield* state
 }
 
-/** Encodes a snapshot. Reads `state` lazily, one part at a time. */
+/** Encodes a snapshot. Reads `state` lazily, one section at a time. */
 export function* encodeSnapshot(
   codeVersion: number,
   sessions: ReadonlyArray<Session>,
   state: Iterable<Uint8Array>
 ): Generator<Uint8Array> {
-  for (const part of encodeParts(codeVersion, sessions, state)) {
-    yield encodeNumber(part.length)
-    yield part
+  for (const section of encodeSections(codeVersion, sessions, state)) {
+    yield encodeNumber(section.length)
+    yield section
   }
 }
 
-/** Reads the parts of a snapshot from its bytes, which may come in chunks of any size. */
-export class PartReader {
+/** Reads the sections of a snapshot from its bytes, which may come in chunks of any size. */
+export class SectionReader {
   private chunks: Array<Uint8Array> = []
   private bufferedBytes = 0
-  /** Length of the next part, once it is known. */
-  private partBytes: number | undefined = undefined
+  /** Length of the next section, once it is known. */
+  private sectionBytes: number | undefined = undefined
 
-  /** Whether all bytes so far belonged to complete parts. */
+  /** Whether all bytes so far belonged to complete sections. */
   get isEmpty(): boolean {
-    return this.bufferedBytes === 0 && this.partBytes === undefined
+    return this.bufferedBytes === 0 && this.sectionBytes === undefined
   }
 
   add(bytes: Uint8Array): void {
@@ -142,16 +142,16 @@ export class PartReader {
     this.bufferedBytes += bytes.length
   }
 
-  /** Returns the next part, or `undefined` if more bytes are needed. */
+  /** Returns the next section, or `undefined` if more bytes are needed. */
   next(): Uint8Array | undefined {
-    if (this.partBytes === undefined) {
+    if (this.sectionBytes === undefined) {
       if (this.bufferedBytes < LENGTH_BYTES) return undefined
-      this.partBytes = decodeNumber(this.take(LENGTH_BYTES))
+      this.sectionBytes = decodeNumber(this.take(LENGTH_BYTES))
     }
-    if (this.bufferedBytes < this.partBytes) return undefined
-    const part = this.take(this.partBytes)
-    this.partBytes = undefined
-    return part
+    if (this.bufferedBytes < this.sectionBytes) return undefined
+    const section = this.take(this.sectionBytes)
+    this.sectionBytes = undefined
+    return section
   }
 
   private take(size: number): Uint8Array {

@@ -4,7 +4,7 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { MalformedBytes, Reader, Writer } from "../../../src/core/encoding/Bytes.ts"
-import { decodeMessage, encodeMessage, encodeMessageParts } from "../../../src/core/encoding/Codec.ts"
+import { decodeMessage, encodeMessage, encodeMessageChunks } from "../../../src/core/encoding/Codec.ts"
 import { readEntry, writeEntry } from "../../../src/core/encoding/EntryCodec.ts"
 import { bytesOf, roundTrip, roundTripMeta } from "../../support/sim/roundTrip.ts"
 import {
@@ -220,7 +220,7 @@ const randomEntry = (roll: (n: number) => number, index: number): Entry => ({
   index,
   term: roll(2 ** 31),
   kind:
-    (["command", "part", "noop", "configuration", "version", "openSession", "closeSession", "expireSessions"] as const)[
+    (["command", "fragment", "noop", "configuration", "version", "openSession", "closeSession", "expireSessions"] as const)[
       roll(8)
     ] ?? "noop",
   session: roll(1000),
@@ -292,23 +292,23 @@ describe(`codec (seed ${seed})`, () => {
     }
   })
 
-  it("a message in parts has the same bytes, and long data is not copied", () => {
+  it("a message in chunks has the same bytes, and long data is not copied", () => {
     const entries = [1, 5000, 4096, 0].map((length, at) =>
       makeEntry(at + 1, 1, "command", new Uint8Array(length).fill(at))
     )
     const message: Message = { _tag: "EntriesFound", from: "a", to: "b", term: 1, commit: 0, entries }
-    const parts = encodeMessageParts(message)
-    assert.deepStrictEqual(Buffer.concat(parts), Buffer.from(encodeMessage(message)))
-    assert.deepStrictEqual([parts.includes(entries[1]!.data), parts.includes(entries[2]!.data)], [true, true])
+    const chunks = encodeMessageChunks(message)
+    assert.deepStrictEqual(Buffer.concat(chunks), Buffer.from(encodeMessage(message)))
+    assert.deepStrictEqual([chunks.includes(entries[1]!.data), chunks.includes(entries[2]!.data)], [true, true])
   })
 
-  it("messages with the same entries, and many in a row, have the right bytes in parts", () => {
+  it("messages with the same entries, and many in a row, have the right bytes in chunks", () => {
     const roll = dice(8)
     const [first, second] = [messages(roll), messages(roll)]
     const sent = Array.from({ length: 2000 }, () => (roll(2) === 0 ? first : second)[roll(first.length)]!)
-    const parts = sent.map((message) => Buffer.concat(encodeMessageParts(message, 8)))
+    const chunks = sent.map((message) => Buffer.concat(encodeMessageChunks(message, 8)))
     for (const [at, message] of sent.entries()) {
-      assert.deepStrictEqual(parts[at]!.subarray(8), Buffer.from(encodeMessage(message)))
+      assert.deepStrictEqual(chunks[at]!.subarray(8), Buffer.from(encodeMessage(message)))
     }
   })
 

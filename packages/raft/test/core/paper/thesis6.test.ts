@@ -153,13 +153,13 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     assert.deepInclude(run("x", 1, 2), { _tag: "Result" })
   })
 
-  it("beyond the thesis: parts form one command, and an interrupted run is ignored", () => {
+  it("beyond the thesis: fragments form one command, and an interrupted run is ignored", () => {
     const { entry, machine, replica } = make()
-    entry("part", { data: bytes("lo"), term: 1 })
+    entry("fragment", { data: bytes("lo"), term: 1 })
     entry("noop", { term: 2 })
-    entry("part", { data: bytes("ab"), term: 2 })
-    assert.strictEqual(replica.snapshot().index, 2, "a snapshot made between two parts ends before the first one")
-    entry("part", { data: bytes("cd"), term: 2 })
+    entry("fragment", { data: bytes("ab"), term: 2 })
+    assert.strictEqual(replica.snapshot().index, 2, "a snapshot made between two fragments ends before the first one")
+    entry("fragment", { data: bytes("cd"), term: 2 })
     entry("command", { data: bytes("e"), term: 2 })
     assert.deepStrictEqual(machine.words, ["abcde"])
   })

@@ -93,8 +93,8 @@ export class EventQueue {
     tasks[hole] = task
   }
 
-  private precedes(slot: number, time: number, order: number): boolean {
-    const other = this.times[slot] as number
-    return other < time || (other === time && (this.orders[slot] as number) < order)
+  private precedes(at: number, time: number, order: number): boolean {
+    const other = this.times[at] as number
+    return other < time || (other === time && (this.orders[at] as number) < order)
   }
 }

@@ -53,7 +53,7 @@ const Read = wire<ReadRequest>(
     ),
     at: Schema.optional(Version),
     turn: Schema.optional(
-      Schema.Struct({ client: Schema.String, slot: Schema.optional(Schema.Number), keys: Schema.Array(Key) })
+      Schema.Struct({ client: Schema.String, turnNumber: Schema.optional(Schema.Number), keys: Schema.Array(Key) })
     )
   })
 )
@@ -122,7 +122,7 @@ const CommitRequestWire = wire<OnWire<CommitRequest>>(
     seal: Schema.optional(Schema.Literal(true)),
     durability: Schema.optional(Schema.Literal("relaxed")),
     turn: Schema.optional(Schema.Literals(["obeys", "ends"])),
-    turnSlot: Schema.optional(Schema.Number)
+    turnNumber: Schema.optional(Schema.Number)
   })
 )
 

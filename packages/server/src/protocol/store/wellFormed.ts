@@ -47,10 +47,10 @@ const isWrite = (write: Write): boolean => {
   }
 }
 
-const isSlot = (slot = 0): boolean => isWhole(slot) && slot >= 0 && slot < maxClientTurns
+const isTurnNumber = (turnNumber = 0): boolean => isWhole(turnNumber) && turnNumber >= 0 && turnNumber < maxClientTurns
 
-const isTurn = ({ client, keys, slot }: TurnRequest): boolean =>
-  isSlot(slot) &&
+const isTurn = ({ client, keys, turnNumber }: TurnRequest): boolean =>
+  isTurnNumber(turnNumber) &&
   client.length <= maxClientIdBytes &&
   isBytes(client) &&
   keys.length <= maxTurnKeys &&
@@ -76,12 +76,12 @@ export const isCommit = ({
   ranges,
   reads,
   resolvedBelow,
-  turnSlot,
+  turnNumber,
   writes
 }: CommitRequest): boolean =>
   (id === undefined || isId(id)) &&
   Number.isFinite(atMillis) &&
-  isSlot(turnSlot) &&
+  isTurnNumber(turnNumber) &&
   isWhole(base) &&
   isWhole(resolvedBelow) &&
   reads.every(({ key, version }) => isBytes(key) && isWhole(version)) &&

@@ -11,7 +11,7 @@ import { type Integrity, removeDatabase } from "./maintenance.ts"
 import { type Order, type Outcome, outcomeOf, type Task } from "./maintenanceTask.ts"
 import { workerCode } from "./maintenanceWorkerCode.ts"
 import { leaveThread } from "../Presence.ts"
-import { corruptedEnd, newPartEnd } from "./unfinishedCopies.ts"
+import { corruptedEnd, newTempSuffix } from "./unfinishedCopies.ts"
 
 /**
  * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
@@ -19,7 +19,7 @@ import { corruptedEnd, newPartEnd } from "./unfinishedCopies.ts"
  */
 export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
   Effect.callback<Integrity, StoreError.StoreError>((resume) => {
-    const order: Order = { task, partEnd: newPartEnd() }
+    const order: Order = { task, tempSuffix: newTempSuffix() }
     const finish = (outcome: Outcome) =>
       resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
     // This bundle lacks the code of the thread, so the task runs here.
@@ -36,13 +36,13 @@ export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreEr
   })
 
 /** Does what a thread does at its end, after it was ended from outside. */
-const cleanUp = ({ partEnd, task }: Order, threadId: number): void => {
+const cleanUp = ({ tempSuffix, task }: Order, threadId: number): void => {
   try {
     leaveThread(locate(task.path), threadId)
     if (task._tag === "integrity") return
-    const part = locate(task.to) + partEnd
-    removeDatabase(part)
-    removeDatabase(part + corruptedEnd)
+    const tempFile = locate(task.to) + tempSuffix
+    removeDatabase(tempFile)
+    removeDatabase(tempFile + corruptedEnd)
   } catch {
     // The path is not that of a store, so the thread has opened nothing.
   }

@@ -1,6 +1,6 @@
 /**
  * Replaces the file of a store by a new one in one step, for `FileBackend.replace`. The old one may be corrupt, or
- * missing. The caller fills a new store at `part`, raises its epoch above `lostVersion`, and calls `finish`.
+ * missing. The caller fills a new store at `tempFile`, raises its epoch above `lostVersion`, and calls `finish`.
  * Synchronous.
  */
 import * as fs from "node:fs"
@@ -8,28 +8,28 @@ import type { DatabaseSync } from "node:sqlite"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import * as LogMark from "../logMark.ts"
+import * as DirtyFlag from "../dirtyFlag.ts"
 import { locate } from "../openFile.ts"
 import { createPrivate, likeOriginal } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
 import * as SqliteError from "../sqliteError.ts"
 import * as UnsyncedCommits from "../unsyncedCommits.ts"
 import { inUse, refuseInUse, removeDatabase, replaceFile, syncFile } from "./maintenance.ts"
-import { newPartEnd, removeAbandoned } from "./unfinishedCopies.ts"
+import { newTempSuffix, removeAbandoned } from "./unfinishedCopies.ts"
 
 export class Replacement {
   /** The path of the new store until it is complete. */
-  readonly part: string
+  readonly tempFile: string
   /** The path of the old store. A link to it stays a link. */
   private readonly file: string
 
   /** Creates an empty file. It gets `mode` if there is no old store. Throws if a process has the old store open. */
   constructor(path: string, mode?: number) {
     this.file = locate(path)
-    this.part = this.file + newPartEnd()
+    this.tempFile = this.file + newTempSuffix()
     refuseInUse(this.file)
     removeAbandoned(this.file)
-    createPrivate(this.part, fs.existsSync(this.file) ? undefined : mode)
+    createPrivate(this.tempFile, fs.existsSync(this.file) ? undefined : mode)
   }
 
   /** Returns the version of the old store, if there is one that can be read. Throws if a process has it open. */
@@ -40,11 +40,11 @@ export class Replacement {
     let db: DatabaseSync | undefined
     try {
       // If the store is not replaced after all, a file without its log must still be refused.
-      if (LogMark.isLogMissing(file)) db = LogMark.connectWithoutLog(file)
+      if (DirtyFlag.isLogMissing(file)) db = DirtyFlag.connectWithoutLog(file)
       else {
         db = connect(file, { timeout: 0 })
         // This ends the log of a process that has died. If the store is not replaced after all, it must still begin an epoch.
-        LogMark.lockAndUnmark(db)
+        DirtyFlag.lockAndClear(db)
         UnsyncedCommits.markLost(db)
         const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
         if (mode !== "delete") throw inUse(file)
@@ -56,27 +56,27 @@ export class Replacement {
       // The file is too corrupt to tell.
       return undefined
     } finally {
-      if (db !== undefined) LogMark.disconnect(db, file)
+      if (db !== undefined) DirtyFlag.disconnect(db, file)
     }
   }
 
   /** Moves the new store, which must be closed, to the path of the old one. */
   finish(): void {
-    const { part } = this
-    if (fs.existsSync(`${part}-wal`)) {
+    const { tempFile } = this
+    if (fs.existsSync(`${tempFile}-wal`)) {
       const message = `The new store for ${this.file} could not be written completely. Nothing was changed. Check that the disk has space.`
       throw unavailable(message)
     }
-    syncFile(part)
+    syncFile(tempFile)
     refuseInUse(this.file)
-    likeOriginal(part, this.file)
-    replaceFile(part, this.file)
+    likeOriginal(tempFile, this.file)
+    replaceFile(tempFile, this.file)
   }
 
   /** Removes what is left of the new store. */
   discard(): void {
-    removeDatabase(this.part)
+    removeDatabase(this.tempFile)
     for (const end of ["-wake", "-lease", "-open", "-rollback"])
-      fs.rmSync(this.part + end, { recursive: true, force: true })
+      fs.rmSync(this.tempFile + end, { recursive: true, force: true })
   }
 }

@@ -8,7 +8,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { afterAllKeys } from "../Block.ts"
 import { packBlocks } from "../blockWrites.ts"
 import type { FileStore } from "../FileStore.ts"
-import { shrinkLog } from "../logMark.ts"
+import { shrinkLog } from "../dirtyFlag.ts"
 
 /** So much of the log stays, in bytes. Then change streams that keep up with the store notice nothing. */
 const keptLogBytes = 1024 * 1024

@@ -96,9 +96,9 @@ export const createLike = (file: string, other: string): void =>
   fs.writeFileSync(file, "", { mode: fs.statSync(other).mode & 0o777 })
 
 /** Gives a copy its final name. An earlier file of this name may have left a log behind. */
-export const replaceFile = (part: string, to: string): void => {
+export const replaceFile = (tempFile: string, to: string): void => {
   removeDatabase(to, sideFiles)
-  fs.renameSync(part, to)
+  fs.renameSync(tempFile, to)
   syncFile(to)
 }
 
@@ -130,11 +130,11 @@ export const removeDatabase = (file: string, ends: ReadonlyArray<string> = ["", 
   for (const end of ends) fs.rmSync(file + end, { force: true })
 }
 
-/** Copies a store to `part`, checks or changes the copy, and syncs it. Removes the copy if that fails. */
-export const makeCopy = (part: string, copyTo: () => void, change: (copy: Database) => Integrity): Integrity => {
+/** Copies a store to `tempFile`, checks or changes the copy, and syncs it. Removes the copy if that fails. */
+export const makeCopy = (tempFile: string, copyTo: () => void, change: (copy: Database) => Integrity): Integrity => {
   try {
     copyTo()
-    const copy = new Database({ path: part, journal: "rollback", pageBytes: 4096, version: Version.none })
+    const copy = new Database({ path: tempFile, journal: "rollback", pageBytes: 4096, version: Version.none })
     // No other process knows this file.
     copy.presence.leave()
     let found: Integrity
@@ -143,11 +143,11 @@ export const makeCopy = (part: string, copyTo: () => void, change: (copy: Databa
     } finally {
       copy.disconnect()
     }
-    fs.rmSync(`${part}-journal`, { force: true })
-    syncFile(part)
+    fs.rmSync(`${tempFile}-journal`, { force: true })
+    syncFile(tempFile)
     return found
   } catch (error) {
-    removeDatabase(part)
+    removeDatabase(tempFile)
     throw error
   }
 }

@@ -17,7 +17,7 @@ export type Task =
 export interface Order {
   readonly task: Task
   /** End of the name of the unfinished copy (`unfinishedCopies.ts`). */
-  readonly partEnd: string
+  readonly tempSuffix: string
 }
 
 export type Outcome =
@@ -29,8 +29,8 @@ const lockMillis = 10_000
 
 const taskDescriptions = { integrity: "be checked", salvage: "be salvaged" }
 
-const run = ({ partEnd, task }: Order): Maintenance.Integrity => {
-  if (task._tag === "salvage") return salvage(task.path, task.to, partEnd)
+const run = ({ tempSuffix, task }: Order): Maintenance.Integrity => {
+  if (task._tag === "salvage") return salvage(task.path, task.to, tempSuffix)
   refuseBadPath(task.path, { mustExist: true })
   const database = new Database({ path: task.path, journal: task.journal, pageBytes: 4096, version: 0, lockMillis })
   try {

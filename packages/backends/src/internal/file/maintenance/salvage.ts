@@ -9,7 +9,7 @@ import { rebuildDerived } from "@weft/domain/internal/salvage"
 import { type CellWrite, writeCells } from "../blockWrites.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
-import { createBlankLog, isLogMissing } from "../logMark.ts"
+import { createBlankLog, isLogMissing } from "../dirtyFlag.ts"
 import * as Maintenance from "./maintenance.ts"
 import { locate, namePlace, placeNameOf, refuseBadPath } from "../openFile.ts"
 import { SalvagedCells } from "./SalvagedCells.ts"
@@ -18,15 +18,15 @@ import { versionAfterLoss } from "../unsyncedCommits.ts"
 
 /**
  * Copies a corrupted store to a new file. `corruptions` says what was not copied. Fails if a process has the store
- * open. `partEnd` ends the name of the unfinished copy.
+ * open. `tempSuffix` ends the name of the unfinished copy.
  */
-export const salvage = (store: string, to: string, partEnd: string): Maintenance.Integrity => {
+export const salvage = (store: string, to: string, tempSuffix: string): Maintenance.Integrity => {
   refuseBadPath(store, { isOnlyRead: true, mustExist: true })
-  const [from, part] = [locate(store), locate(to) + partEnd]
+  const [from, tempFile] = [locate(store), locate(to) + tempSuffix]
   Maintenance.refuseExisting(to)
   Maintenance.refuseInUse(from)
   removeAbandoned(locate(to))
-  const old = part + corruptedEnd
+  const old = tempFile + corruptedEnd
   let opened: Database | undefined
   try {
     // Opening the store changes it, so this opens a copy.
@@ -40,12 +40,12 @@ export const salvage = (store: string, to: string, partEnd: string): Maintenance
     }))
     // No other process knows this copy, so it need not be listed as open.
     corrupted.presence.leave()
-    const start = () => Maintenance.createLike(part, from)
-    const found = Maintenance.makeCopy(part, start, (copy) => {
+    const start = () => Maintenance.createLike(tempFile, from)
+    const found = Maintenance.makeCopy(tempFile, start, (copy) => {
       const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) => text.replaceAll(old, from))
       return { ...Maintenance.integrity(copy), corruptions }
     })
-    Maintenance.replaceFile(part, to)
+    Maintenance.replaceFile(tempFile, to)
     return found
   } finally {
     opened?.disconnect()

@@ -14,20 +14,20 @@ import { hasEnded, processName } from "../Presence.ts"
 const abandonedAfterMillis = 24 * 60 * 60 * 1000
 
 /** The end of the name of a new copy. */
-export const newPartEnd = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
+export const newTempSuffix = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
 
 /** Follows that end in the name of a copy of a corrupted store, from which another copy is made. */
 export const corruptedEnd = "-corrupted"
 
 /** Matches that end, and those of the files that SQLite and this package create beside a copy. */
-const partEnd = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/
+const tempSuffix = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/
 
 /** Removes the copies to `file` that killed processes have left. */
 export const removeAbandoned = (file: string): void => {
   const [directory, target] = [path.dirname(file), path.basename(file)]
   try {
     for (const name of fs.readdirSync(directory)) {
-      const owner = name.startsWith(target) ? partEnd.exec(name.slice(target.length))?.[1] : undefined
+      const owner = name.startsWith(target) ? tempSuffix.exec(name.slice(target.length))?.[1] : undefined
       if (owner === undefined) continue
       const copy = path.join(directory, name)
       if (hasEnded(owner) ?? Date.now() - fs.statSync(copy).mtimeMs > abandonedAfterMillis)

@@ -69,15 +69,15 @@ export class InboxFronts {
     )
   }
 
-  /** Returns the parts of a range that may have keys, in the order in which it is read. */
-  readonly partsOf = (range: Range): ReadonlyArray<Range> => {
+  /** Returns the subranges of a range that may have keys, in the order in which it is read. */
+  readonly subrangesOf = (range: Range): ReadonlyArray<Range> => {
     const gap = isInbox(range) ? this.gaps.get(range.start) : undefined
     if (gap === undefined) return [range]
-    const parts = [
+    const subranges = [
       { ...range, end: gap.start },
       { ...range, start: gap.end }
     ]
-    return range.reverse === true ? parts.toReversed() : parts
+    return range.reverse === true ? subranges.toReversed() : subranges
   }
 
   /** Reads by `send`, without the gaps. */
@@ -88,17 +88,17 @@ export class InboxFronts {
     if (!request.ranges.some(isInbox)) return send(request)
     const [watermark, epoch] = [this.watermark, this.epoch]
     if (performance.now() - this.clearedMillis > gapMillis) this.clear()
-    const parts = request.ranges.map(this.partsOf)
-    const read = Effect.flatMap(send({ ...request, ranges: parts.flat() }), (reply) => {
+    const subranges = request.ranges.map(this.subrangesOf)
+    const read = Effect.flatMap(send({ ...request, ranges: subranges.flat() }), (reply) => {
       if (epochOf(reply.version) !== this.epoch) this.clear()
       this.epoch = epochOf(reply.version)
       this.version = reply.version
       // The read has skipped gaps, but the store is in a new epoch, in which relayed rows may be back. So it is
       // repeated, now without gaps.
-      if (this.epoch !== epoch && reply.ranges.length > parts.length) return this.read(request, send)
+      if (this.epoch !== epoch && reply.ranges.length > subranges.length) return this.read(request, send)
       let next = 0
       const ranges = request.ranges.map((range, i) => {
-        const found = parts[i]!.flatMap(() => reply.ranges[next++]!).slice(0, range.limit)
+        const found = subranges[i]!.flatMap(() => reply.ranges[next++]!).slice(0, range.limit)
         if (isInbox(range)) this.learn(range, found, watermark)
         return found
       })

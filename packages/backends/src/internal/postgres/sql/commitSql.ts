@@ -2,14 +2,14 @@
  * The procedure that validates and applies a batch of requests in one call. It repeats the rules of
  * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
  *
- * The procedure keeps the cells in arrays (`slotsSql.ts`). In PL/pgSQL, a function that changes an array of its caller
- * has to copy it. So the parts below are not SQL functions, but pieces of text that form one procedure.
+ * The procedure keeps the cells in arrays (`cellArraysSql.ts`). In PL/pgSQL, a function that changes an array of its
+ * caller has to copy it. So the parts below are not SQL functions, but pieces of text that form one procedure.
  *
- * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their slots, and to all
- * other bytes by their index in `blobs`.
+ * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their index in `keys`,
+ * and to all other bytes by their index in `blobs`.
  *
- * A *slot* is the index of a key in the arrays. "Rule" with a number refers to docs/internals/CONTRACT.md. `head` is
- * the store's row of the view `heads`, as it was before the batch. `commitSql` at the end joins the parts.
+ * "Rule" with a number refers to docs/internals/CONTRACT.md. `head` is the store's row of the view `heads`, as it was
+ * before the batch. `commitSql` at the end joins the parts.
  */
 import {
   batchParameters,
@@ -27,7 +27,7 @@ import {
 import { resolveTakenValues } from "../largeValues.ts"
 import { appendToLog, logVariables } from "./logSql.ts"
 import { epochShift, isIntact } from "./openSql.ts"
-import { loadCells, saveCells, saveCellsFrom, slotVariables } from "./slotsSql.ts"
+import { loadCells, saveCells, saveCellsFrom, cellArrayVariables } from "./cellArraysSql.ts"
 import { beginBatch, endBatch, syncVariables } from "./syncSql.ts"
 import { othersTurns } from "./turnsSql.ts"
 import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
@@ -171,7 +171,7 @@ const checkId = (schema: string): string => `
 /** Rule 5 for keys. */
 const checkReads = `
     for read_at in cursor_at .. cursor_at + ${request.reads} * ${readFields.length} - 1 by ${readFields.length} loop
-      continue when ${read.after} = 0 and ${read.version} = cell_versions[${read.slot}];
+      continue when ${read.after} = 0 and ${read.version} = cell_versions[${read.keyIndex}];
       -- If the key was read from an earlier request of this batch, its version was not known yet. The program then has
       -- the result of existsAfter.ts instead: 1 if that request leaves the key present, -v if it does so only when it
       -- is committed at version v, and otherwise 0. expected becomes null if that request was not committed.
@@ -182,8 +182,8 @@ const checkReads = `
         else 0 end;
       if expected is null then
         depends_on := least(depends_on, ${read.after});
-      elsif expected <> cell_versions[${read.slot}] then
-        conflicts := conflicts || array[(read_at - cursor_at) / ${readFields.length} + 1, expected, cell_versions[${read.slot}]];
+      elsif expected <> cell_versions[${read.keyIndex}] then
+        conflicts := conflicts || array[(read_at - cursor_at) / ${readFields.length} + 1, expected, cell_versions[${read.keyIndex}]];
       end if;
     end loop;
     cursor_at := cursor_at + ${request.reads} * ${readFields.length};`
@@ -273,18 +273,18 @@ const checkRanges = (schema: string): string => `
 /** Rule 7: gives the written cells the next version, and adds them to the row for the log. */
 const commitWrites = `
         for w in first_write .. written_count loop
-          slot := written_slots[w];
+          key_index := written_indexes[w];
           -- Skip a key that this request has written before, and a key that is absent both before and after the
           -- request.
-          continue when cell_versions[slot] = current_version + 1 or (cell_values[slot] is null and cell_versions[slot] = 0);
+          continue when cell_versions[key_index] = current_version + 1 or (cell_values[key_index] is null and cell_versions[key_index] = 0);
           change_count := change_count + 1;
           change_requests[change_count] := request;
-          change_keys[change_count] := keys[slot];
+          change_keys[change_count] := keys[key_index];
           change_versions[change_count] := current_version + 1;
-          old_versions[change_count] := cell_versions[slot];
+          old_versions[change_count] := cell_versions[key_index];
           old_values[change_count] := overwritten[w];
-          new_values[change_count] := cell_values[slot];
-          cell_versions[slot] := case when cell_values[slot] is null then 0 else current_version + 1 end;
+          new_values[change_count] := cell_values[key_index];
+          cell_versions[key_index] := case when cell_values[key_index] is null then 0 else current_version + 1 end;
         end loop;
         -- The request gets a version of its own only if it has changed a cell.
         if change_requests[change_count] = request then
@@ -337,7 +337,7 @@ export const commitSql = (schema: string): string => `
 create or replace procedure ${schema}.commit_batch(
   ${declared([...commitParameters, ...batchParameters, isUsersParameter], commitResults)}
 ) language plpgsql as $$
-declare${syncVariables(schema)}${variables(schema)}${slotVariables}${writeVariables}
+declare${syncVariables(schema)}${variables(schema)}${cellArrayVariables}${writeVariables}
 begin
   replies := '{}';${beginBatch(schema)}
   if not ${isIntact} then

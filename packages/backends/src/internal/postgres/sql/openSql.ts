@@ -2,9 +2,9 @@
  * The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost.
  *
  * A process calls `open_store` at its start, and whenever another routine finds the store not as the process knows it.
- * Three things show a loss. The *mark* of a store is a row in an unlogged table, which PostgreSQL empties after a
- * crash, a promotion or a physical restore. Its *witness* is a row in `cells`, which is gone if that table was emptied.
- * And its log always has a row. `head` is the store's row of the view `heads` (`schemaSql.ts`).
+ * Three things show a loss. PostgreSQL empties the unlogged table `crash_sentinels` after a crash, a promotion or a
+ * physical restore. A store's *witness* is a row in `cells`, which is gone if that table was emptied. And its log
+ * always has a row. `head` is the store's row of the view `heads` (`schemaSql.ts`).
  */
 import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"
@@ -27,7 +27,7 @@ export const sqlStates = {
 export const epochShift = Math.log2(maxNumber + 1)
 
 /** Whether the tables show no loss in the store `head`. */
-export const isWhole = "head.is_marked and head.has_log and head.has_cells"
+export const isWhole = "head.has_sentinel and head.has_log and head.has_cells"
 
 /**
  * Whether the store `head` shows no loss, is the store that the caller has seen, and has the caller's version in its
@@ -58,7 +58,7 @@ export const takeLock = (schema: string): string =>
 export const witnessOf = (name: string): string => `store = 0 and key = convert_to(${name}, 'UTF8')`
 
 /** The tables that have rows of each store, besides `stores`. */
-const storeTables = ["cells", "log", "clients", "marks"]
+const storeTables = ["cells", "log", "clients", "crash_sentinels"]
 
 /** Refuses to create a store or to begin an epoch while PostgreSQL fills the tables, or if they don't belong together. */
 const requireOwnTables = (schema: string): string => {
@@ -151,7 +151,7 @@ begin
   -- Whether this server has itself written the version that the process has seen, since its last start. A copy of a
   -- stopped server shows no loss and stays in its epoch, so it gives out the same versions as its original, for other
   -- commits. The process notices that by this result, if it has seen the version on another server (KnownStore.ts).
-  has_made_seen := (seen > head.log_start and head.is_marked and (
+  has_made_seen := (seen > head.log_start and head.has_sentinel and (
     select written > pg_postmaster_start_time() from ${schema}.log
     where store = head.id and version >= seen order by version limit 1
   )) is true;
@@ -207,11 +207,12 @@ begin
   if head.version >> ${epochShift} = ${maxEpoch} then
     first_version := head.version + ${maxLostCommits} + first_version % ${maxLostCommits};
   end if;
-  -- is_restart says that the mark is gone, and that nothing else shows a loss. That happens after a crash, or when a
-  -- hosted database wakes up, and then no commit is lost. But it also happens when a base backup is started, which does
-  -- lose commits. So a restart begins an epoch, too, unless restarts are so frequent that the epochs would run out. The
-  -- store may spend restart_epochs on them at once, and gets one back each week. Beyond that, it only gets a new mark.
-  is_restart := head.is_marked is null and head.has_log and ${isAbove}
+  -- is_restart says that the crash sentinel is gone, and that nothing else shows a loss. That happens after a crash, or
+  -- when a hosted database wakes up, and then no commit is lost. But it also happens when a base backup is started,
+  -- which does lose commits. So a restart begins an epoch, too, unless restarts are so frequent that the epochs would
+  -- run out. The store may spend restart_epochs on them at once, and gets one back each week. Beyond that, it only gets
+  -- a new sentinel.
+  is_restart := head.has_sentinel is null and head.has_log and ${isAbove}
     and head.timeline = ${schema}.timeline(namespace);
   if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
     first_version := head.epoch_start;
@@ -225,12 +226,12 @@ begin
     end loop;
     ${startEpoch(schema)}
   end if;
-  delete from ${schema}.marks where store = head.id;
-  insert into ${schema}.marks select head.id, first_version, oid, xmin from pg_database where datname = current_database();
-  -- The mark records the table and the transaction in which it was written, so that the view heads can tell it from a
-  -- copy. This copies the xmin of the row, because within a savepoint that differs from the id of the whole
+  delete from ${schema}.crash_sentinels where store = head.id;
+  insert into ${schema}.crash_sentinels select head.id, first_version, oid, xmin from pg_database where datname = current_database();
+  -- The sentinel records the table and the transaction in which it was written, so that the view heads can tell it from
+  -- a copy. This copies the xmin of the row, because within a savepoint that differs from the id of the whole
   -- transaction.
-  update ${schema}.marks set written_in = tableoid, written_by = xmin where store = head.id;
+  update ${schema}.crash_sentinels set written_in = tableoid, written_by = xmin where store = head.id;
   return is_new;
 end $$;
 ${openStore(schema)}`

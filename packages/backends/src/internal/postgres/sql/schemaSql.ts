@@ -62,14 +62,13 @@ end;`
 
 /**
  * The view `heads`, which each call reads first: the version of its store, and the signs of a loss. One sign is the
- * table `marks`.
+ * table `crash_sentinels`.
  */
 const headsSql = (schema: string): string => `
--- A row here, the mark of a store, shows that the store has lost no commit. PostgreSQL empties an unlogged table after
--- a crash, a promotion or a physical restore, and does not replicate it. But a dump or a copy of the database does
--- include the row. So the last four columns say in which database, table and transaction it was written, and a copy
--- does not count.
-create unlogged table ${schema}.marks (
+-- A row here shows that its store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion
+-- or a physical restore, and does not replicate it. But a dump or a copy of the database does include the row. So the
+-- last four columns say in which database, table and transaction it was written, and a copy does not count.
+create unlogged table ${schema}.crash_sentinels (
   store int primary key,
   epoch_start bigint not null,
   database oid not null,
@@ -79,7 +78,7 @@ create unlogged table ${schema}.marks (
 );
 
 -- One row for each store. Commits are validated at the version in the column version, and readers see the store at the
--- one in durable. is_marked is null if the mark of the store is gone, and false if the mark is a copy or of another
+-- one in durable. has_sentinel is null if the store's crash sentinel is gone, and false if it is a copy or of another
 -- epoch. has_cells says whether the table cells has the witness of the store.
 create view ${schema}.heads as
 select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
@@ -93,8 +92,8 @@ select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.versio
       -- compared only if the database still has its default rights (datacl is null).
       select from pg_catalog.pg_database d
       where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
-    ) from ${schema}.marks m where m.store = s.id
-  ) as is_marked
+    ) from ${schema}.crash_sentinels m where m.store = s.id
+  ) as has_sentinel
 from ${schema}.stores s
 left join lateral (
   select version, durable, total_bytes, waits_since, written, writer

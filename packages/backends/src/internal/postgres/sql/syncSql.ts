@@ -38,7 +38,7 @@ export const beginBatch = (schema: string): string => `
 
 /** The work that needs no lock. Others see the end of the turn together with the receipt. */
 const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${tellListeners(schema)}
-  if cardinality(ended_slots) > 0 then
+  if cardinality(ended_turns) > 0 then
     ${endTurn(schema)}
   end if;
   store_version := current_version;

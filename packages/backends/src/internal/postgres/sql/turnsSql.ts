@@ -1,7 +1,6 @@
 /**
- * The SQL by which a PostgreSQL store gives out turns on hot keys (docs/internals/TURNS.md). A client may have several
- * at once, and a number, the *slot*, tells them apart. A turn is a row that expires, so it needs no session, and any
- * batch can end it.
+ * The SQL by which a PostgreSQL store gives out turns on hot keys (docs/internals/TURNS.md). A turn is a row that
+ * expires, so it needs no session, and any batch can end it.
  *
  * A call that waits for a turn first takes an advisory lock for each of its keys. PostgreSQL grants these locks in the
  * order of the requests, so they form a queue for each key. Only the call that has all its locks polls the table, until
@@ -24,9 +23,9 @@ create unlogged table ${schema}.turns (
   name text collate "C" not null, -- of the store
   until timestamptz not null,
   client bytea not null,
-  slot bigint not null,
+  number bigint not null,
   keys bytea[] not null,
-  primary key (name, until, client, slot)
+  primary key (name, until, client, number)
 ) with (vacuum_truncate = false);
 `
 
@@ -39,20 +38,20 @@ export const othersTurns = (schema: string, time = "statement_timestamp()"): str
   `${schema}.turns t where ${isValidAt(time)} and t.client <> turn_client`
 
 export const endTurn = (schema: string): string =>
-  `delete from ${schema}.turns t where ${isValidAt("statement_timestamp()")} and t.client = turn_client and t.slot = any (ended_slots);`
+  `delete from ${schema}.turns t where ${isValidAt("statement_timestamp()")} and t.client = turn_client and t.number = any (ended_turns);`
 
 const names = (columns: typeof readParameters): string => columns.map(([name]) => name).join(", ")
 
 const turnParameters = [
   ["turn_client", "bytea"],
-  ["turn_slot", "bigint"],
+  ["turn_number", "bigint"],
   ["turn_keys", "bytea[]"]
 ] as const
 
 export const turnsSql = (schema: string): string => `
 -- Ends some turns of a client. This is a function of its own, because the other clients must see the end before this
 -- client waits for its next turn.
-create or replace function ${schema}.end_turn(namespace text, turn_client bytea, ended_slots bigint[]) returns void
+create or replace function ${schema}.end_turn(namespace text, turn_client bytea, ended_turns bigint[]) returns void
 language plpgsql ${readSettings} as $$
 begin
   ${endTurn(schema)}
@@ -87,7 +86,7 @@ begin
     perform pg_sleep(date_part('epoch', checked - first_since) / 16 + 0.0001);
   end loop;
   if has_turn then
-    insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_slot, turn_keys);
+    insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_number, turn_keys);
     if random() * ${callsPerSweep} < 1 then
       delete from ${schema}.turns t where t.name = namespace and t.until < checked - ${lease};
     end if;

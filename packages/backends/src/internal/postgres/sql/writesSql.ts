@@ -2,9 +2,8 @@
  * The part of `commit_batch` (`commitSql.ts`) that applies the writes of one request to `cell_values`. It repeats
  * `core/commits/Plan.ts`.
  *
- * `commitCodec.ts` sends the writes as a list of numbers, the *program*, and their bytes in `blobs`. A *slot* is the
- * index of a key in the arrays of cells (`slotsSql.ts`). The *front* of a range is a key before which the range is
- * empty, so that a scan can begin there (`Fronts.ts`).
+ * `commitCodec.ts` sends the writes as a list of numbers, the *program*, and their bytes in `blobs`. The *front* of a
+ * range is a key before which the range is empty, so that a scan can begin there (`Fronts.ts`).
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -19,7 +18,7 @@ import {
 } from "../commitCodec.ts"
 import { sizeOf } from "../largeValues.ts"
 import { firstPossibleKey } from "./readSql.ts"
-import { addSlot, findSlot, loadCells, put, saveCellsFrom, slotOfLoaded } from "./slotsSql.ts"
+import { addKey, findKeyIndex, loadCells, put, saveCellsFrom, keyIndexOfLoaded } from "./cellArraysSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const write = field("program", "cursor_at", writeFields)
@@ -32,7 +31,7 @@ const setting = field("settings", "1", settingFields)
 const maxWritesAfterFront = 512
 
 export const writeVariables = `
-  -- For each slot, the last request that has appended its key. A request that appends one key twice is refused.
+  -- For each key, the last request that has appended it. A request that appends one key twice is refused.
   appended_by int[];
   refusal bigint[];
   -- The keys on which other clients have the turn.
@@ -40,10 +39,10 @@ export const writeVariables = `
   new_value bytea;
   delta bigint;
   counter bigint;
-  -- The most cells that a take or the deletion of a range loads, and the slots of those that it has found.
+  -- The most cells that a take or the deletion of a range loads, and the key indexes of those that it has found.
   max_cells bigint;
-  range_slots int[];
-  source_slot int;
+  range_indexes int[];
+  source_index int;
   -- For each range that the batch has scanned, fronts has a key before which the range was empty, and front_writes has
   -- how many writes the batch had made by then. Both arrays are indexed by where blobs has the start of the range.
   fronts bytea[];
@@ -61,7 +60,7 @@ const refuse = (kind: number, amount = "0"): string =>
 /** Takes back the writes of a refused request. The table may have some of them, so their cells must be saved again. */
 export const undoWrites = `
         for w in reverse written_count .. first_write loop
-          cell_values[written_slots[w]] := overwritten[w];
+          cell_values[written_indexes[w]] := overwritten[w];
         end loop;
         saved_count := least(saved_count, first_write - 1);
         fronts := null;`
@@ -86,17 +85,17 @@ const findFront = (schema: string): string => `
           -- If the batch has since written a key before the front, the scan must begin at that key.
           for w in front_writes[${write.key}] + 1 .. written_count loop
             exit when front = start_key;
-            slot := written_slots[w];
-            if keys[slot] < front and keys[slot] >= start_key and cell_values[slot] is not null then
-              front := keys[slot];
+            key_index := written_indexes[w];
+            if keys[key_index] < front and keys[key_index] >= start_key and cell_values[key_index] is not null then
+              front := keys[key_index];
             end if;
           end loop;`
 
-/** Sets `range_slots` to the first `max_cells` cells of the range of a write, and `front` to the key after them. */
+/** Sets `range_indexes` to the first `max_cells` cells of the range of a write, and `front` to the key after them. */
 const loadRange = (schema: string): string => `
           start_key := blobs[${write.key}];
           end_key := blobs[${write.end}];
-          range_slots := '{}';${findFront(schema)}
+          range_indexes := '{}';${findFront(schema)}
           if front < end_key then${saveCellsFrom(schema, "front")}
             select array_agg(c.key), array_agg(c.version), array_agg(c.value), array_agg(c.ctid)
             into loaded_keys, loaded_versions, loaded_values, loaded_rows
@@ -105,17 +104,17 @@ const loadRange = (schema: string): string => `
               order by key limit max_cells
             ) c;
             for n in 1 .. coalesce(cardinality(loaded_keys), 0) loop
-              new_key := loaded_keys[n];${slotOfLoaded}
-              range_slots[n] := slot;
+              new_key := loaded_keys[n];${keyIndexOfLoaded}
+              range_indexes[n] := key_index;
             end loop;
-            front := case when cardinality(range_slots) < max_cells then end_key else new_key || '\\x00'::bytea end;
+            front := case when cardinality(range_indexes) < max_cells then end_key else new_key || '\\x00'::bytea end;
           end if;`
 
 const deleteRange = `
-            if cardinality(range_slots) = max_cells then
+            if cardinality(range_indexes) = max_cells then
               ${refuse(replyKinds.tooManyKeys, "max_cells")}
             end if;
-            foreach slot in array range_slots loop${put("slot", "null")}
+            foreach key_index in array range_indexes loop${put("key_index", "null")}
             end loop;`
 
 /**
@@ -151,15 +150,15 @@ export const reportSum = (request: string, sum: string): string => `
 
 /** Applies an `Add` or a `Count`. */
 const add = `
-          slot := ${write.key};
+          key_index := ${write.key};
           delta := ${write.amount};${countAbsent}
           if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
-            if ${isNoCounter("cell_values[slot]")} then
+            if ${isNoCounter("cell_values[key_index]")} then
               ${refuse(replyKinds.noCounter)}
-            end if;${readCounter("cell_values[slot]")}
+            end if;${readCounter("cell_values[key_index]")}
             if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then
               ${refuse(replyKinds.unsafeSum, "counter, delta")}
-            end if;${put("slot", counterValue("counter + delta"))}
+            end if;${put("key_index", counterValue("counter + delta"))}
             if ${write.kind} = ${writeKinds.Add} then${reportSum("request", "counter + delta")}
             end if;
           end if;`
@@ -167,29 +166,29 @@ const add = `
 /** Applies an `Append`. Its key has the new version, so it is new to the store, but the batch may have named it. */
 const append = `
           new_key := blobs[${write.key}] || decode('${stampBytes(0, 0).charCodeAt(0).toString(16)}', 'hex')
-            || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findSlot}
-          if slot is null then${addSlot()}
-          elsif appended_by[slot] = request then
+            || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findKeyIndex}
+          if key_index is null then${addKey()}
+          elsif appended_by[key_index] = request then
             ${refuse(replyKinds.duplicateAppend)}
           end if;
-          appended_by[slot] := request;${put("slot", `blobs[${write.value}]`)}`
+          appended_by[key_index] := request;${put("key_index", `blobs[${write.value}]`)}`
 
-/** Where a take moves the cell of a slot. */
-const targetOf = (slot: string): string =>
-  `blobs[${write.value}] || substr(keys[${slot}], length(start_key) + 1) || blobs[${write.suffix}]`
+/** Where a take moves the cell at a key index. */
+const targetOf = (keyIndex: string): string =>
+  `blobs[${write.value}] || substr(keys[${keyIndex}], length(start_key) + 1) || blobs[${write.suffix}]`
 
-/** Applies a `Take`: moves or deletes the cells of `range_slots`, and adds them to the results. */
+/** Applies a `Take`: moves or deletes the cells of `range_indexes`, and adds them to the results. */
 const take = (schema: string): string => `
-          if ${write.value} > 0 and cardinality(range_slots) > 0 then${loadCells(schema, `(select ${targetOf("s")} as key from unnest(range_slots) s) k`, "loaded")}
+          if ${write.value} > 0 and cardinality(range_indexes) > 0 then${loadCells(schema, `(select ${targetOf("s")} as key from unnest(range_indexes) s) k`, "loaded")}
           end if;
-          for n in 1 .. cardinality(range_slots) loop
-            source_slot := range_slots[n];
-            new_value := cell_values[source_slot];
-            new_key := case when ${write.value} = 0 then keys[source_slot] else ${targetOf("source_slot")} end;
+          for n in 1 .. cardinality(range_indexes) loop
+            source_index := range_indexes[n];
+            new_value := cell_values[source_index];
+            new_key := case when ${write.value} = 0 then keys[source_index] else ${targetOf("source_index")} end;
             -- Here delta is the size of the cell, in bytes. The first cell of a take is moved whatever its size.
             delta := length(new_key) + ${sizeOf("new_value")};
             if n > 1 and moved_bytes + delta > ${maxTakenBytes} then
-              front := keys[source_slot];
+              front := keys[source_index];
               exit;
             end if;
             taken_requests := array_append(taken_requests, request);
@@ -198,14 +197,14 @@ const take = (schema: string): string => `
             if length(new_key) > ${setting.keyBytes} then
               -- The refusal names the key that cannot be moved. So it is added to taken_keys, and the reply has its
               -- index.
-              taken_keys := array_append(taken_keys, keys[source_slot]);
+              taken_keys := array_append(taken_keys, keys[source_index]);
               ${refuse(replyKinds.longKey, "length(new_key), cardinality(taken_keys)")}
             end if;
             taken_keys := array_append(taken_keys, new_key);
             moved_count := moved_count + 1;
-            moved_bytes := moved_bytes + delta;${put("source_slot", "null")}
+            moved_bytes := moved_bytes + delta;${put("source_index", "null")}
             -- A take without a target only deletes the cell. Otherwise the value is written to the new key.
-            continue when ${write.value} = 0;${slotOfLoaded}${put("slot", "new_value")}
+            continue when ${write.value} = 0;${keyIndexOfLoaded}${put("key_index", "new_value")}
           end loop;`
 
 const deleteRangeOrTake = (schema: string): string => `
@@ -233,7 +232,7 @@ export const applyWrites = (schema: string): string => `
         end if;
         if ${write.kind} <= ${writeKinds.Delete} then
           -- Set, or Delete, whose value is null.
-          slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
+          key_index := ${write.key};${put("key_index", `blobs[${write.value}]`)}
           cursor_at := cursor_at + ${shortWriteLength};
           continue;
         elsif ${write.kind} <= ${writeKinds.Count} then

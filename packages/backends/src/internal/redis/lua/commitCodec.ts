@@ -68,7 +68,7 @@ export const writeBatch = (
   to.boolean(needs.hasRanges).boolean(needs.hasTakes)
   const use = turnUseOf(batch)
   if (use === undefined) to.boolean(false)
-  else to.text(use.client).number(use.endedSlots.reduce((bits, slot) => bits | (1 << slot), 0))
+  else to.text(use.client).number(use.endedTurns.reduce((bits, turnNumber) => bits | (1 << turnNumber), 0))
 }
 
 /** What the script needs for the requests that were encoded so far. */

@@ -53,8 +53,8 @@ const entriesPerCall = 64
 
 /** Sets `channelsOf` and `addChange`, which both the commit script and the script for the log need. */
 const channelsLua = String.raw`
--- Returns the channels of a key, as in Channels.ts, except for the channel of all keys. They are its collection, the
--- named part of that collection, and its wake key. Each is false if the key has none.
+-- Returns the channels of a key, as in Channels.ts, except for the channel of all keys. They are its collection, its
+-- narrower channel within that collection, and its wake key. Each is false if the key has none.
 local function channelsOf(k)
   local first = find(k, '\0', 1, true)
   local second = false
@@ -100,9 +100,9 @@ ${channelsLua}
   addChannel('')
   for _, touched in ipairs(commits) do
     for j = 2, #touched do
-      local whole, part, wakeKey = channelsOf(touched[j])
+      local whole, narrow, wakeKey = channelsOf(touched[j])
       if not indexOf[whole] then addChannel(whole) end
-      if part and not indexOf[part] then addChannel(part) end
+      if narrow and not indexOf[narrow] then addChannel(narrow) end
       if wakeKey then addChannel(wakeKey) end
     end
   end
@@ -124,10 +124,10 @@ ${channelsLua}
     end
     for _, record in ipairs(records) do
       for j = ${recordHeader + 1}, #record, ${changeElements} do
-        local whole, part, wakeKey = channelsOf(record[j])
+        local whole, narrow, wakeKey = channelsOf(record[j])
         report('', record, j)
         report(whole, record, j)
-        report(part, record, j)
+        report(narrow, record, j)
         report(wakeKey, record, j)
       end
     end
@@ -162,8 +162,8 @@ local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
 local from, wanted = payload[1], { [''] = 0 }
 for j = 2, #payload, 2 do wanted[payload[j]] = max(wanted[payload[j]] or 0, payload[j + 1]) end
 local function detailOf(k)
-  local whole, part, wakeKey = channelsOf(k)
-  return max(wanted[''], wanted[whole] or 0, wanted[part] or 0, wanted[wakeKey] or 0)
+  local whole, narrow, wakeKey = channelsOf(k)
+  return max(wanted[''], wanted[whole] or 0, wanted[narrow] or 0, wanted[wakeKey] or 0)
 end
 local function isWanted(touched)
   for _, commit in ipairs(touched) do

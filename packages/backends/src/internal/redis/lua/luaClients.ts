@@ -1,36 +1,36 @@
 /**
  * The parts of the commit script for Redis that remember the outcome of each id, so that a request takes effect once.
  *
- * The record of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
- * number of the last use, and then a *mark* for each sequence from the sequence watermark on: a number that encodes the
- * outcome of that request. All are float64. The store numbers the outcomes of all clients through, and the *last use*
- * of a client is the number of its latest outcome.
+ * The state of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
+ * number of the last use, and then an outcome code for each sequence from the sequence watermark on. All are float64.
+ * The store numbers the outcomes of all clients through, and the *last use* of a client is the number of its latest
+ * outcome.
  *
  * During a batch, a client is a list:
- * - `stored`, `base`: its record, and the sequence of the first mark there
+ * - `stored`, `base`: its state, and the sequence of the first code there
  * - `sequenceWatermark`: `false` while the store knows no outcome of the client
  * - `versionWatermark`: what the store's version watermark must reach before it may forget the client
- * - `marks`, `start`: the marks of this batch, by their distance from the sequence `start`
- * - `first`, `last`: the lowest and the highest sequence of these marks
+ * - `codes`, `start`: the codes of this batch, by their distance from the sequence `start`
+ * - `first`, `last`: the lowest and the highest sequence of these codes
  * - `lastUse`: the number of its last outcome among those of all clients. `false` if this batch has none
- * - `isNew`: whether it had no record
+ * - `isNew`: whether it had no stored state
  */
 import { client, meta, room } from "./scriptLayout.ts"
 
 const headerBytes = 24
-const markBytes = 8
+const codeBytes = 8
 
 /**
- * The two marks for a sequence without an outcome. If a request was committed at version v, its mark is v + 1. If it
- * was rejected at that version, its mark is -(v + 1).
+ * The two codes for a sequence without an outcome. If a request was committed at version v, its code is v + 1. If it
+ * was rejected at that version, its code is -(v + 1).
  */
-export const marks = { unused: 0, maybeForgotten: -0.5 } as const
+export const outcomeCodes = { unused: 0, maybeForgotten: -0.5 } as const
 
-/** Sets `c` to the client `name`, and `mark` to the mark of its `sequence`, if it has one. */
-export const findMarkLua = String.raw`
-local c, mark = name and clients[name]
+/** Sets `c` to the client `name`, and `code` to the outcome code of its `sequence`, if it has one. */
+export const findOutcomeCodeLua = String.raw`
+local c, code = name and clients[name]
 if name and not c then
-  local stored = firstRecord
+  local stored = firstState
   if name ~= firstName then stored = call('HGET', META, name) end
   -- The fields are in the order of the list named client in scriptLayout.ts.
   c = { stored or '', 0, false, 0, { ${room(1)} }, sequence - 1, sequence, sequence, false, not stored }
@@ -41,10 +41,10 @@ if name and not c then
   clients[name] = c
 end
 if c and ${client.sequenceWatermark} and sequence >= ${client.sequenceWatermark} then
-  mark = ${client.marks}[sequence - ${client.start}]
-  local at = ${headerBytes + 1} + ${markBytes} * (sequence - ${client.base})
-  if not mark and at < #${client.stored} then mark = sunpack('>d', ${client.stored}, at) end
-  if mark == ${marks.unused} then mark = nil end
+  code = ${client.codes}[sequence - ${client.start}]
+  local at = ${headerBytes + 1} + ${codeBytes} * (sequence - ${client.base})
+  if not code and at < #${client.stored} then code = sunpack('>d', ${client.stored}, at) end
+  if code == ${outcomeCodes.unused} then code = nil end
 end
 `
 
@@ -53,14 +53,14 @@ export const recordOutcomeLua = String.raw`
 local watermark = sequence - WINDOW + 1
 if resolvedBelow > watermark then watermark = resolvedBelow end
 -- A client may come back after the store has forgotten it. The sequences before its first new one may then have taken
--- effect, so they get the mark "maybeForgotten".
+-- effect, so they get the code "maybeForgotten".
 if not ${client.sequenceWatermark} and ${meta.versionWatermark} > 0 then
   ${client.base} = watermark
-  ${client.stored} = string.rep('\0', ${headerBytes}) .. string.rep(spack('>d', ${marks.maybeForgotten}), sequence - watermark)
+  ${client.stored} = string.rep('\0', ${headerBytes}) .. string.rep(spack('>d', ${outcomeCodes.maybeForgotten}), sequence - watermark)
 end
 if watermark > (${client.sequenceWatermark} or -1) then ${client.sequenceWatermark} = watermark end
 -- The reply equals the version exactly if the request was committed.
-${client.marks}[sequence - ${client.start}] = reply == version and version + 1 or -(version + 1)
+${client.codes}[sequence - ${client.start}] = reply == version and version + 1 or -(version + 1)
 if sequence < ${client.first} or not ${client.lastUse} then ${client.first} = sequence end
 if sequence > ${client.last} or not ${client.lastUse} then ${client.last} = sequence end
 local neededVersion = hasVersion and version or version + 1
@@ -70,7 +70,7 @@ ${client.lastUse} = ${meta.uses}
 `
 
 /**
- * Adds the new record of each client to the list `metaWrites`.
+ * Adds the new state of each client to the list `metaWrites`.
  *
  * The sorted set RECENCY orders the clients by their use. To save a write in each commit, a client gets its score there
  * only when it is new, so the score may be older than its last use. `forgetClientsLua` corrects a score before it
@@ -80,20 +80,20 @@ export const packClientsLua = String.raw`
 for name, c in pairs(clients) do
   if ${client.lastUse} then
     local stored, base, watermark = ${client.stored}, ${client.base}, ${client.sequenceWatermark}
-    local lastStored, packed = base + (#stored - ${headerBytes}) / ${markBytes} - 1
-    -- The common case: a client that waits for each reply before its next request needs only its newest mark.
+    local lastStored, packed = base + (#stored - ${headerBytes}) / ${codeBytes} - 1
+    -- The common case: a client that waits for each reply before its next request needs only its newest code.
     if ${client.last} == watermark and lastStored <= watermark then
-      packed = spack('>dddd', watermark, ${client.versionWatermark}, ${client.lastUse}, ${client.marks}[watermark - ${client.start}])
+      packed = spack('>dddd', watermark, ${client.versionWatermark}, ${client.lastUse}, ${client.codes}[watermark - ${client.start}])
     else
       local from = max(watermark, ${client.first})
       local parts = { spack('>ddd', watermark, ${client.versionWatermark}, ${client.lastUse}), ${room(1)} }
       if from > watermark then
-        local earlier = sub(stored, ${headerBytes + 1} + ${markBytes} * (watermark - base), ${headerBytes} + ${markBytes} * (from - base))
-        parts[2] = earlier .. string.rep('\0', ${markBytes} * (from - watermark) - #earlier)
+        local earlier = sub(stored, ${headerBytes + 1} + ${codeBytes} * (watermark - base), ${headerBytes} + ${codeBytes} * (from - base))
+        parts[2] = earlier .. string.rep('\0', ${codeBytes} * (from - watermark) - #earlier)
       end
       for sequence = from, max(${client.last}, lastStored) do
-        local mark, at = ${client.marks}[sequence - ${client.start}], ${headerBytes + 1} + ${markBytes} * (sequence - base)
-        parts[#parts + 1] = mark and spack('>d', mark) or at < #stored and sub(stored, at, at + ${markBytes - 1}) or spack('>d', ${marks.unused})
+        local code, at = ${client.codes}[sequence - ${client.start}], ${headerBytes + 1} + ${codeBytes} * (sequence - base)
+        parts[#parts + 1] = code and spack('>d', code) or at < #stored and sub(stored, at, at + ${codeBytes - 1}) or spack('>d', ${outcomeCodes.unused})
       end
       packed = table.concat(parts)
     end
@@ -104,7 +104,7 @@ for name, c in pairs(clients) do
 end
 `
 
-/** Forgets the clients beyond MAX_CLIENTS that were used least recently. Comes after their records are written. */
+/** Forgets the clients beyond MAX_CLIENTS that were used least recently. Comes after their states are written. */
 export const forgetClientsLua = String.raw`
 while ${meta.clients} > MAX_CLIENTS do
   local name, score = unpack(call('ZRANGE', RECENCY, '0', '0', 'WITHSCORES'))

@@ -6,7 +6,8 @@
  * - `BATCH`: the requests, as one flat list
  * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
- * - `turnClient`, `endedSlots`: the client whose requests obey turns, or `false`, and a bit for each of its turns that ends
+ * - `turnClient`, `endedTurns`: the client whose requests obey turns, or `false`, and a bit for each of its turns that
+ *   ends
  *
  * The response has the status, the time, the server, the history, the version, `kept`, the version watermark, and the
  * replies. The rest is for the client's read cache: the two versions between which it has missed commits, the values
@@ -38,7 +39,7 @@ import { fromCounter } from "@weft/domain/core/values/Value"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { type Script, scriptOf } from "../connections/Connection.ts"
 import { channelEnd } from "../keys.ts"
-import { findMarkLua, marks, recordOutcomeLua } from "./luaClients.ts"
+import { findOutcomeCodeLua, outcomeCodes, recordOutcomeLua } from "./luaClients.ts"
 import { historyLua } from "./luaEpoch.ts"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
 import { fetchLua, openLua } from "./luaOpen.ts"
@@ -91,9 +92,10 @@ local written = { ${room(4)} }
 -- record is the current request as it will be in the stream CHANGES: a header, and then the key, the old cell and the
 -- new cell of each change. length is the number of its elements. The old cells also serve to undo a refused request.
 local record, length
--- For each key, slots has the position of its new cell, counted through all records of this batch. slotsBefore is the
--- number of elements in the earlier records. So a higher position means that the current request has written the key.
-local slots, slotsBefore = ${smallMap}, 0
+-- For each key, cellAt has the position of its new cell, counted through all records of this batch. elementsBefore is
+-- the number of elements in the earlier records. So a higher position means that the current request has written the
+-- key.
+local cellAt, elementsBefore = ${smallMap}, 0
 -- Three lists with one element for each commit of this batch: its record for the stream CHANGES, its { version, changed
 -- key, ... } for the stream TOUCHED, and the index of its request, counted from 0.
 local records, commits, commitRequests = { ${room(1)} }, { ${room(1)} }, hasRanges and { ${room(1)} }
@@ -110,14 +112,14 @@ if before == nil then before = fetched[BATCH[${at}]] end
 /** Changes the key `k` from `before` to `cell`. */
 const putLua = String.raw`
 if before or cell then
-  local slot = slots[k]
-  if slot and slot > slotsBefore then record[slot - slotsBefore] = cell
+  local cellPosition = cellAt[k]
+  if cellPosition and cellPosition > elementsBefore then record[cellPosition - elementsBefore] = cell
   else
-    if not slot then cellsBefore[k] = before end
+    if not cellPosition then cellsBefore[k] = before end
     record[length + 1] = k
     record[length + 2] = before
     length = length + ${changeElements}
-    record[length], slots[k] = cell, slotsBefore + length
+    record[length], cellAt[k] = cell, elementsBefore + length
   end
   cells[k], written[#written + 1] = cell, k
 end
@@ -251,7 +253,7 @@ const applyLua = String.raw`
 local takes
 record, length = { version + 1, name, sequence, atMillis, ${room(4 * changeElements)} }, ${recordHeader}
 ${writesLua}
-slotsBefore = slotsBefore + length
+elementsBefore = elementsBefore + length
 if not reply and full and not full.admits(record, cells) then reply = ${rejected} end
 if reply then
   -- The request is refused, so put back the cells that it has changed.
@@ -298,14 +300,14 @@ while position <= lastOfBatch do
     local ranges = reads + readElements + 1
     local writes = ranges + BATCH[ranges - 1] + 1
     local last = writes + BATCH[writes - 1] - 1
-${findMarkLua}
+${findOutcomeCodeLua}
     local reply, hasVersion
     -- A known id gets its earlier outcome again. A request is too old if its base is ahead of the store or in an
     -- earlier epoch, or if the store may have forgotten its outcome (rules 2 and 3 in docs/internals/CONTRACT.md).
-    if mark and mark ~= ${marks.maybeForgotten} then reply = mark > 0 and mark - 1 or ${rejected}
+    if code and code ~= ${outcomeCodes.maybeForgotten} then reply = code > 0 and code - 1 or ${rejected}
     elseif not isSeal and (base > version or base < version - version % ${epoch})
       or c and ${client.sequenceWatermark} and sequence < ${client.sequenceWatermark}
-      or c and base < ${meta.versionWatermark} and (mark or not ${client.sequenceWatermark}) then
+      or c and base < ${meta.versionWatermark} and (code or not ${client.sequenceWatermark}) then
       reply = { ${replyKinds.tooOld}, version }
     else
       if isSeal then reply = ${rejected} else ${validateLua} end
@@ -321,7 +323,7 @@ end
 const payloadLua = String.raw`
 ${nextList("BATCH", "batchOffset", "lastOfBatch")}
 ${nextList("NAMED", "namedOffset", "lastNamed")}
-local hasRanges, hasTakes, turnClient, endedSlots = unpack(VALUES, nextValue, nextValue + 3)
+local hasRanges, hasTakes, turnClient, endedTurns = unpack(VALUES, nextValue, nextValue + 3)
 local firstName = type(BATCH[batchOffset + 1]) == 'string' and BATCH[batchOffset + 1] or ''
 `
 

@@ -69,7 +69,7 @@ ${nextList("VALUED", "valuedOffset", "lastValued")}`
 
 /**
  * Returns the first part of a script. `payload` is Lua that takes its values, from `VALUES[nextValue]` on. `client` is a
- * Lua expression for the name of a client, whose record the script gets as `firstRecord` without a further command.
+ * Lua expression for the name of a client, whose state the script gets as `firstState` without a further command.
  */
 export const openLua = (payload: string, client?: string): string => String.raw`
 local KEYS, call, unpack, mpack, munpack = KEYS, redis.call, unpack, cmsgpack.pack, cmsgpack.unpack
@@ -97,13 +97,13 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- (StoreIdentity.ts), with spaces between them
 -- - version, versionWatermark: as in Apply.ts
 -- - kept, expiring, bytes: which recent commits it keeps (luaWrite.ts)
--- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
+-- - uses, clients: how many outcomes were recorded in all, and how many clients have a stored state (luaClients.ts)
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
 -- - priorityVersion: a version after which no commit has changed a priority cell (SharedPriority.ts)
 -- - tickets: how many clients have a turn, or wait for one (luaTurns.ts)
 local ${metaFields}
-${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstRecord = unpack(call('HMGET', META, '', ${client}))`}
+${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstState = unpack(call('HMGET', META, '', ${client}))`}
 if meta then
   if byte(meta) ~= ${redisFormat} then
     return redis.error_reply('WEFTFORMAT It has format ' .. tostring(byte(meta)) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')

@@ -1,7 +1,6 @@
 /**
  * The Lua by which a Redis store gives out turns on hot keys (docs/internals/TURNS.md). `TurnReader.ts` calls it. The
  * queue is one field of the hash `meta`: a list of *tickets* in MessagePack, one for each turn that is held or awaited.
- * A client may have several at once, and a number, the *slot*, tells them apart.
  *
  * A client asks for a turn together with a read, and its ticket keeps that read. The script that ends one turn also
  * runs the read of the next client, and publishes the response. So a client waits without a connection of its own, and
@@ -31,11 +30,11 @@ if ${meta.tickets} > 0 then
 end
 `
 
-/** Removes the tickets of `turnClient` whose slots have a bit in `endedSlots`. */
+/** Removes the tickets of `turnClient` whose turn numbers have a bit in `endedTurns`. */
 const leaveLua = String.raw`
 for j = #tickets, 1, -1 do
   local t = tickets[j]
-  if ${ticket.client} == turnClient and math.floor(endedSlots / 2 ^ ${ticket.slot}) % 2 == 1 then
+  if ${ticket.client} == turnClient and math.floor(endedTurns / 2 ^ ${ticket.turnNumber}) % 2 == 1 then
     table.remove(tickets, j)
     hasNewTickets = true
   end
@@ -92,13 +91,13 @@ end
 `
 
 /**
- * For the commit script, after it has written the batch: ends the turns of `endedSlots`, and begins the next ones. It
+ * For the commit script, after it has written the batch: ends the turns of `endedTurns`, and begins the next ones. It
  * runs only if the batch has recorded an outcome, and so has written something already. A server that is out of memory
  * refuses only the first write of a script, and saving the queue must not be that write.
  */
 export const endTurnLua = String.raw`
 if tickets and ${meta.uses} > usesBefore then
-  if endedSlots > 0 then ${leaveLua} end
+  if endedTurns > 0 then ${leaveLua} end
   ${advanceLua}
 end
 `
@@ -107,7 +106,7 @@ end
  * The script that joins the queue, or looks at a ticket.
  *
  * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes
- * on with the command that publishes, the client's channel, the slot, and a list of keys.
+ * on with the command that publishes, the client's channel, the turn number, and a list of keys.
  *
  * Response: status, time, server, history, version, kept, and the state of the ticket: "waits", "holds" or "gone".
  */
@@ -116,17 +115,17 @@ do
   ${nextList("ranges", "rangesOffset", "lastOfRanges")}
   ${nextList("keys", "keysOffset", "lastKey")}
 end
-local turnClient, number, isNew, publish, channel, slot = unpack(VALUES, nextValue, nextValue + 5)
+local turnClient, number, isNew, publish, channel, turnNumber = unpack(VALUES, nextValue, nextValue + 5)
 local tickets, hasNewTickets
 ${loadLua}
 if isNew then
-  -- A new ticket replaces the one that this client may still have in the same slot.
-  local endedSlots = 2 ^ slot
+  -- A new ticket replaces the one that this client may still have for the same turn number.
+  local endedTurns = 2 ^ turnNumber
   ${leaveLua}
   nextValue = nextValue + 6
   ${nextList("keys", "keysOffset", "lastKey")}
   if lastKey > keysOffset then
-    local t = { turnClient, number, { unpack(keys, keysOffset + 1, lastKey) }, now + ${maxTurnWaitMillis}, ARGV[1], publish, channel, slot }
+    local t = { turnClient, number, { unpack(keys, keysOffset + 1, lastKey) }, now + ${maxTurnWaitMillis}, ARGV[1], publish, channel, turnNumber }
     tickets[#tickets + 1], hasNewTickets = t, true
   end
 end

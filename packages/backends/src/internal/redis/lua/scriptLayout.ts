@@ -49,7 +49,7 @@ export const metaStruct = `>BBc${nameDigits}c${nameDigits}s${"d".repeat(Object.k
 /** What the commit script knows of a client, in the local `c`. `luaClients.ts` explains the fields. */
 export const client = fieldsOf(
   (i) => `c[${i + 1}]`,
-  ["stored", "base", "sequenceWatermark", "versionWatermark", "marks", "start", "first", "last", "lastUse", "isNew"]
+  ["stored", "base", "sequenceWatermark", "versionWatermark", "codes", "start", "first", "last", "lastUse", "isNew"]
 )
 
 /**
@@ -58,7 +58,7 @@ export const client = fieldsOf(
  */
 export const ticket = fieldsOf(
   (i) => `t[${i + 1}]`,
-  ["client", "number", "keys", "endMillis", "argument", "publish", "channel", "slot"]
+  ["client", "number", "keys", "endMillis", "argument", "publish", "channel", "turnNumber"]
 )
 
 /** Number of elements of a request before its reads. */

@@ -75,7 +75,7 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
     if (isFence(reads[i]!)) return request
   }
   reads[length] = check
-  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, turnSlot, writes } = request
+  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, turnNumber, writes } = request
   const checked = {
     id,
     resolvedBelow,
@@ -88,7 +88,7 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
     isRelayed,
     seal,
     turn,
-    turnSlot
+    turnNumber
   }
   return checked satisfies Record<keyof CommitRequest, unknown>
 }

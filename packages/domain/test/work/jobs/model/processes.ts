@@ -34,12 +34,12 @@ const withClock = Effect.fnUntraced(function* (server: Backend["Service"], route
   const clock = yield* StoreClock.make("the store")
   const timed = <A, E>(call: Effect.Effect<A, E>) =>
     Effect.suspend(() => {
-      const mark = clock.mark()
+      const sentMillis = clock.monotonicMillis()
       const stamped = Effect.zipWith(call, trueMillis, (reply, now) => [reply, now + skew.aheadMillis] as const)
       return Effect.map(
         FarStore.send(() => stamped, route),
         ([reply, millis]) => {
-          clock.observe(millis, mark)
+          clock.observe(millis, sentMillis)
           return reply
         }
       )

@@ -16,7 +16,7 @@ import type { Call } from "../StoreInDatabase.ts"
 import { callAsText, rowFromJson } from "./callAsText.ts"
 import type { Driver } from "./Driver.ts"
 import { ownError } from "./driverError.ts"
-import { Marks } from "./Marks.ts"
+import { RollbackCheck } from "./RollbackCheck.ts"
 
 type Statements = ReadonlyArray<string>
 
@@ -28,7 +28,7 @@ export class DriverTransaction<T> implements Sender {
     return this.pending > 0
   }
   private readonly driver: Driver<T>
-  private readonly marks = new Marks()
+  private readonly rollbackCheck = new RollbackCheck()
   private readonly begun: Promise<{ readonly tx: T }>
   /** Settles the promise that the driver waits for. */
   private finish: (isCommitted: boolean) => void = ignore
@@ -92,7 +92,7 @@ export class DriverTransaction<T> implements Sender {
   }
 
   beforeStatement(savepoints: Statements, attempt: Attempt): Statements {
-    return this.marks.beforeQuery(savepoints, attempt)
+    return this.rollbackCheck.beforeQuery(savepoints, attempt)
   }
 
   send(statements: Statements): Effect.Effect<unknown, SqlError> {
@@ -104,7 +104,7 @@ export class DriverTransaction<T> implements Sender {
   commitWith(before: Statements, call: Call): Effect.Effect<CommitRow, SqlError> {
     return Effect.gen({ self: this }, function* () {
       const { source, staging } = callAsText(call)
-      const last = this.marks.beforeCommit(before)
+      const last = this.rollbackCheck.beforeCommit(before)
       // The next message has the values of the request in its text, and the server writes a message that fails to its
       // log. So the statements that may fail go first, in a message of their own. The bare `select` fails if the
       // transaction is aborted already.
@@ -125,7 +125,7 @@ export class DriverTransaction<T> implements Sender {
 
   askId(before: Statements, sql: string): Effect.Effect<SqlIdRow, SqlError> {
     const asked = this.replyOf(`select to_json(r)::text as reply from (${sql}) r`)
-    const sent = Effect.suspend(() => this.send(this.marks.beforeCommit(before)))
+    const sent = Effect.suspend(() => this.send(this.rollbackCheck.beforeCommit(before)))
     return Effect.map(Effect.andThen(sent, asked), (json): SqlIdRow => JSON.parse(json))
   }
 

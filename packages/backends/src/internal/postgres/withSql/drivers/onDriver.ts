@@ -14,7 +14,7 @@ import type { StoreInDatabase } from "../StoreInDatabase.ts"
 import type { Driver, Query } from "./Driver.ts"
 import { queryError } from "./driverError.ts"
 import { DriverTransaction } from "./DriverTransaction.ts"
-import { markIsMissing } from "./Marks.ts"
+import { unseenRollback } from "./RollbackCheck.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -110,7 +110,7 @@ const runQuery = <A>(attempt: JointAttempt, start: () => Promise<A>): Effect.Eff
 const noTransaction = "25P01"
 
 const explain = <E>(error: E) =>
-  isSqlError(error) && [noTransaction, markIsMissing].includes(Object(error.reason.cause).code)
+  isSqlError(error) && [noTransaction, unseenRollback].includes(Object(error.reason.cause).code)
     ? invalidInput(
         "A query of PostgresTx.transactOn has ended the SQL transaction, or has returned to a savepoint of an earlier query. " +
           "The store can't follow that, so nothing was written to it. Only rows that the body has committed itself stay. " +

@@ -1,7 +1,7 @@
 /**
  * Tells what Effect has started a fiber for, such as the lookup of a cache. Effect does not say it, so this compares
- * the fiber's *mark* with those of sample fibers (`samples.ts`). A mark is the source text of a function that Effect
- * has put on the fiber.
+ * the fiber's signature with those of sample fibers. `samples.ts` takes it from the source text of a function that
+ * Effect has put on the fiber.
  *
  * A minifier gives each copy of Effect other source text, and a fiber of one copy may run the code of another. So each
  * copy of Weft adds its own samples to one table. They are taken when the table is next used.
@@ -13,10 +13,10 @@ import type { AnyFiber } from "./fibers.ts"
 
 export interface Sample<Kind> {
   readonly kind: Kind | "ordinary"
-  readonly mark: string | undefined
+  readonly signature: string | undefined
 }
 
-export class Marks<Kind extends string> {
+export class FiberSignatures<Kind extends string> {
   private readonly kinds = new Map<string, Kind>()
   private readonly ordinary = new Set<string>()
   private readonly samplers: Array<() => ReadonlyArray<Sample<Kind>>> = []
@@ -32,26 +32,26 @@ export class Marks<Kind extends string> {
     return this
   }
 
-  /** Returns the kind of a fiber with this mark. The fiber's loggers get the warning. */
-  kindOf(mark: string | undefined, fiber: AnyFiber): Kind | undefined {
-    // This comes first, because an Effect that has no marks at all must get the warning, too.
+  /** Returns the kind of a fiber with this signature. The fiber's loggers get the warning. */
+  kindOf(signature: string | undefined, fiber: AnyFiber): Kind | undefined {
+    // This comes first, because an Effect that has no signatures at all must get the warning, too.
     if (this.samplers.length > 0) this.takeSamples(fiber)
-    if (mark === undefined) return undefined
-    // Each mark is a new, long string. Comparing it with a few others is cheaper than its hash.
-    for (const known of this.kinds.keys()) if (known === mark) return this.kinds.get(known)
+    if (signature === undefined) return undefined
+    // Each signature is a new, long string. Comparing it with a few others is cheaper than its hash.
+    for (const known of this.kinds.keys()) if (known === signature) return this.kinds.get(known)
     return undefined
   }
 
   private takeSamples(fiber: AnyFiber): void {
-    for (const { kind, mark } of this.samplers.splice(0).flatMap((sampler) => sampler())) {
+    for (const { kind, signature } of this.samplers.splice(0).flatMap((sampler) => sampler())) {
       if (kind === "ordinary") {
-        if (mark !== undefined) this.ordinary.add(mark)
-      } else if (mark === undefined) this.warn(fiber)
-      else this.kinds.set(mark, kind)
+        if (signature !== undefined) this.ordinary.add(signature)
+      } else if (signature === undefined) this.warn(fiber)
+      else this.kinds.set(signature, kind)
     }
-    // A guard would refuse correct programs for a mark that ordinary fibers have, too. So it turns itself off for that
-    // mark. In a runtime that hides source text, all functions have the same one.
-    for (const mark of this.ordinary) if (this.kinds.delete(mark)) this.warn(fiber)
+    // A guard would refuse correct programs for a signature that ordinary fibers have, too. So it turns itself off for
+    // that signature. In a runtime that hides source text, all functions have the same one.
+    for (const signature of this.ordinary) if (this.kinds.delete(signature)) this.warn(fiber)
   }
 
   private warn({ context }: AnyFiber): void {

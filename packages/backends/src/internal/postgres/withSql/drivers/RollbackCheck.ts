@@ -1,43 +1,44 @@
 /**
  * Notices if the body of `PostgresTx.transactOn` rolls back SQL without the store. Weft can't see the statements of a
  * driver. If the body makes a savepoint, writes to the store, and returns to the savepoint in a later query, the write
- * would stay although its rows are gone. So the first query after a write leaves a *mark* in a setting of the SQL
- * transaction. A rollback takes marks with it, and the commit checks that none is missing.
+ * would stay although its rows are gone. So the first query after a write increments a counter in a setting of the SQL
+ * transaction. A rollback undoes increments, and the commit checks that none is missing.
  */
 import type { Attempt } from "@weft/domain/internal"
 
 /** The SQLSTATE of the check. */
-export const markIsMissing = "WF012"
+export const unseenRollback = "WF012"
 
-const marks = "coalesce(current_setting('weft.marks', true), '')"
+/** The counter is the length of this string. */
+const counter = "coalesce(current_setting('weft.counter', true), '')"
 
 const changesOf = (attempt: Attempt | undefined): number =>
   attempt === undefined ? 0 : attempt.journal.changeCount + changesOf(attempt.parent)
 
-export class Marks {
-  /** How many marks the SQL transaction must have. */
+export class RollbackCheck {
+  /** What the counter of the SQL transaction must be. */
   private count = 0
-  /** The count at each of Weft's own savepoints. The store follows these, so they may take marks with them. */
+  /** The count at each of Weft's own savepoints. The store follows these, so they may undo increments. */
   private readonly counts = new Map<string, number>()
   /** The changes of the store before the last query. */
   private changes: number | undefined = undefined
 
-  /** Returns Weft's statements for savepoints, and a mark if the next query of `attempt` needs one. */
+  /** Returns Weft's statements for savepoints, and an increment if the next query of `attempt` needs one. */
   beforeQuery(savepoints: ReadonlyArray<string>, attempt: Attempt): ReadonlyArray<string> {
     const last = this.changes
     this.changes = changesOf(attempt)
     this.follow(savepoints)
     if (last === undefined || (last === this.changes && savepoints.length === 0)) return savepoints
     this.count++
-    return [...savepoints, `select set_config('weft.marks', ${marks} || 'x', true) is null`]
+    return [...savepoints, `select set_config('weft.counter', ${counter} || 'x', true) is null`]
   }
 
   /** Returns Weft's last statements for savepoints, and the check. */
   beforeCommit(savepoints: ReadonlyArray<string>): ReadonlyArray<string> {
     this.follow(savepoints)
     if (this.count === 0) return savepoints
-    const raise = `raise 'The SQL was rolled back without the store of Weft' using errcode = '${markIsMissing}'`
-    return [...savepoints, `do $$ begin if length(${marks}) <> ${this.count} then ${raise}; end if; end $$`]
+    const raise = `raise 'The SQL was rolled back without the store of Weft' using errcode = '${unseenRollback}'`
+    return [...savepoints, `do $$ begin if length(${counter}) <> ${this.count} then ${raise}; end if; end $$`]
   }
 
   /** Keeps `count` in step with Weft's own statements for savepoints. */

@@ -2,15 +2,15 @@
  * Notices that the file of a store has lost its write-ahead log, as when only the file is moved after a crash. SQLite
  * would open it without the last commits.
  *
- * The view `needs_log` is the *log mark*. It reaches the file itself before a process commits anything, and leaves it before
- * the log is deleted. Both changes go through the log. So no crash leaves a marked file without a log.
+ * The view `needs_log` serves as a dirty flag. It reaches the file itself before a process commits anything, and leaves
+ * it before the log is deleted. Both changes go through the log. So no crash leaves a dirty file without a log.
  *
- * SQLite deletes the log when the last connection closes, and knows nothing of the mark. Node closes connections without
- * asking, for example those of a terminated thread. So a connection either keeps the log (`keepLog`), or has removed the
- * mark (`lockAndUnmark`).
+ * SQLite deletes the log when the last connection closes, and knows nothing of the flag. Node closes connections
+ * without asking, for example those of a terminated thread. So a connection either keeps the log (`keepLog`), or has
+ * removed the flag (`lockAndClear`).
  *
  * Any SQLite program that looks at the file creates an empty log, which would hide the loss. So an empty log counts as
- * missing, and Weft never empties the log of a marked file (`shrinkLog`).
+ * missing, and Weft never empties the log of a dirty file (`shrinkLog`).
  */
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
@@ -28,19 +28,19 @@ import * as UnsyncedCommits from "./unsyncedCommits.ts"
 const uriOf = (file: string): string =>
   `file:${file.replace(/[%?#']/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`)}`
 
-/** Returns the text of the log mark, or `undefined` if the file has none. Each new mark has another text. */
-export const markOf = (db: DatabaseSync): string | undefined =>
+/** Returns the text of the dirty flag, or `undefined` if the file has none. Each new flag has another text. */
+export const flagOf = (db: DatabaseSync): string | undefined =>
   db.prepare("SELECT sql FROM sqlite_schema WHERE name = 'needs_log'").get()?.["sql"]?.toString()
 
 /** Opens the file without its log, and without locks. Any other connection would create a missing log. */
 export const connectWithoutLog = (file: string): DatabaseSync =>
   connect(`${uriOf(file)}?immutable=1`, { readOnly: true })
 
-/** The mark in the file itself. `undefined` if the file is unreadable without its log, as during a checkpoint. */
-const readFileAlone = (file: string): { readonly mark: string | undefined } | undefined => {
+/** The flag in the file itself. `undefined` if the file is unreadable without its log, as during a checkpoint. */
+const readFileAlone = (file: string): { readonly flag: string | undefined } | undefined => {
   const db = connectWithoutLog(file)
   try {
-    return { mark: markOf(db) }
+    return { flag: flagOf(db) }
   } catch (error) {
     if (SqliteError.isCorruption(error)) return undefined
     throw error
@@ -60,10 +60,10 @@ const hasLog = (file: string): boolean => {
 
 export const isLogMissing = (file: string): boolean => {
   if (hasLog(file) || !fs.existsSync(file)) return false
-  // Other processes may open and close the store meanwhile, which adds and removes both the mark and the log. So the
-  // log counts as missing only if the file has the same mark before and after a second check for the log.
-  const mark = readFileAlone(file)?.mark
-  return mark !== undefined && !hasLog(file) && readFileAlone(file)?.mark === mark
+  // Other processes may open and close the store meanwhile, which adds and removes both the flag and the log. So the
+  // log counts as missing only if the file has the same flag before and after a second check for the log.
+  const flag = readFileAlone(file)?.flag
+  return flag !== undefined && !hasLog(file) && readFileAlone(file)?.flag === flag
 }
 
 /**
@@ -98,27 +98,27 @@ export const useAcceptance = (db: DatabaseSync, file: string): void => {
  */
 export const keepLog = (db: DatabaseSync, file: string): void => db.exec(`ATTACH '${uriOf(file)}?mode=ro' AS keeper`)
 
-export const addMark = (db: DatabaseSync): void =>
+export const addFlag = (db: DatabaseSync): void =>
   db.exec(`CREATE VIEW IF NOT EXISTS needs_log AS SELECT '${crypto.randomUUID()}' AS id`)
 
-/** Marks the file, after `keepLog`. Throws SQLITE_BUSY if other processes prevent that for `lockMillis`. */
-export const markFile = (db: DatabaseSync, file: string, lockMillis: number): void => {
+/** Flags the file, after `keepLog`. Throws SQLITE_BUSY if other processes prevent that for `lockMillis`. */
+export const flagFile = (db: DatabaseSync, file: string, lockMillis: number): void => {
   // This read makes the handle of `keepLog` open the log. If the log was created after that handle, the handle would
   // not have it open until its next read.
   db.exec("SELECT count(*) FROM keeper.sqlite_schema")
-  if (markOf(db) === undefined) addMark(db)
-  // The mark is only in the log so far. A checkpoint copies it into the file itself.
-  const lacksMark = (found = readFileAlone(file)) => found !== undefined && found.mark === undefined
+  if (flagOf(db) === undefined) addFlag(db)
+  // The flag is only in the log so far. A checkpoint copies it into the file itself.
+  const lacksFlag = (found = readFileAlone(file)) => found !== undefined && found.flag === undefined
   const deadline = performance.now() + lockMillis
-  while (lacksMark() && db.prepare("PRAGMA main.wal_checkpoint(FULL)").get()?.["busy"] !== 0)
+  while (lacksFlag() && db.prepare("PRAGMA main.wal_checkpoint(FULL)").get()?.["busy"] !== 0)
     if (performance.now() >= deadline) throw SqliteError.busy()
 }
 
 /**
- * Locks the file exclusively, undoes `keepLog`, and removes the mark. Throws SQLITE_BUSY if another process has the log
+ * Locks the file exclusively, undoes `keepLog`, and removes the flag. Throws SQLITE_BUSY if another process has the log
  * open. All of this is one call of SQLite, because a worker thread can be terminated between two calls.
  */
-export const lockAndUnmark = (db: DatabaseSync): void =>
+export const lockAndClear = (db: DatabaseSync): void =>
   db.exec(`
     ${db.location("keeper") === null ? "" : "DETACH keeper;"}
     PRAGMA main.locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL;
@@ -154,7 +154,7 @@ export const createBlankLog = (file: string): void => {
 }
 
 /**
- * Closes a connection. On a full or failing disk, removing the mark may have failed, and SQLite may still merge the log
+ * Closes a connection. On a full or failing disk, removing the flag may have failed, and SQLite may still merge the log
  * into the file and delete it. Nothing is lost then, but the file would look as if its log were missing. So this
  * creates a blank log in its place.
  */
