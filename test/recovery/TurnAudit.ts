@@ -39,7 +39,9 @@ export class TurnAudit {
       Effect.suspend(() => {
         const ticket = request.turn && this.ask(request.turn)
         return Effect.tap(store.read(request), ({ hasTurn }) =>
-          Effect.sync(() => ticket && (hasTurn === true ? this.grant(ticket) : this.end(ticket.client, ticket.turnNumber)))
+          Effect.sync(
+            () => ticket && (hasTurn === true ? this.grant(ticket) : this.end(ticket.client, ticket.turnNumber))
+          )
         )
       })
     const commit: Store["commit"] = (requests) =>
@@ -66,7 +68,9 @@ export class TurnAudit {
   }
 
   private end(client: string, turnNumber = 0): void {
-    this.tickets = this.current().filter((ticket) => ticket.client !== client || (ticket.turnNumber ?? 0) !== turnNumber)
+    this.tickets = this.current().filter(
+      (ticket) => ticket.client !== client || (ticket.turnNumber ?? 0) !== turnNumber
+    )
   }
 
   private ask(request: TurnRequest): Ticket | undefined {

@@ -150,7 +150,9 @@ export const turnLaws: ReadonlyArray<Law> = [
             for (const turnNumber of turnNumbers) yield* ask(turnNumber, key(`${turnNumber}`))
             yield* ada.commit({ ...write(1), turn: "ends" }, { ...write(maxClientTurns - 1), turn: "ends" })
             yield* ask(2)
-            const replies = yield* bob.commit(...turnNumbers.map((turnNumber) => ({ ...write(turnNumber), turn: "obeys" as const })))
+            const replies = yield* bob.commit(
+              ...turnNumbers.map((turnNumber) => ({ ...write(turnNumber), turn: "obeys" as const }))
+            )
             return replies.map(({ _tag }) => _tag === "Conflict")
           })
         )

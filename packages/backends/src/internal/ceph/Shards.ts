@@ -87,7 +87,9 @@ export class Shards {
         if (shardKeys === undefined) byShard.set(shard, [key])
         else if (shardKeys.length < maxEntries - 1) shardKeys.push(key)
       }
-      await Promise.all(Array.from(byShard, ([shard, shardKeys]) => this.loadFromShard(shards[shard]!.object, shardKeys)))
+      await Promise.all(
+        Array.from(byShard, ([shard, shardKeys]) => this.loadFromShard(shards[shard]!.object, shardKeys))
+      )
     }
   }
 
@@ -144,7 +146,11 @@ export class Shards {
     if (last === undefined) return
     let { start } = last
     // Asks for one more cell than `findLast` has counted, so that the same read shows where the range ends.
-    for (let max = last.cells + 1; start < shardRange.end && this.localState.shardState === shardState; max = pageSize.next) {
+    for (
+      let max = last.cells + 1;
+      start < shardRange.end && this.localState.shardState === shardState;
+      max = pageSize.next
+    ) {
       const loaded = await this.loadFirst({ ...shardRange, start }, max)
       if (loaded === undefined) return
       pageSize.add(loaded.rows)

@@ -44,7 +44,8 @@ export class LargeValues {
   /** Returns what the cell gets: the bytes of the value, or a new reference. */
   store({ bytes }: Value, isAppended = false): Uint8Array {
     const isPassing = isAppended || bytes[0] === codecBytes.job
-    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== referenceTag) return asParam(bytes)
+    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== referenceTag)
+      return asParam(bytes)
     const reference = Buffer.from(this.references[0] ?? firstReference())
     reference.writeUInt32BE(this.references.length, offsets.index)
     reference.writeUInt32BE(bytes.length, offsets.size)

@@ -108,7 +108,9 @@ class Client implements ClientView {
       name,
       sequenceWatermark,
       versionWatermark,
-      outcomeCodes: Array.from({ length: nextSequence - sequenceWatermark }, (_, i) => this.outcomeCode(sequenceWatermark + i))
+      outcomeCodes: Array.from({ length: nextSequence - sequenceWatermark }, (_, i) =>
+        this.outcomeCode(sequenceWatermark + i)
+      )
     }
   }
 

@@ -81,7 +81,9 @@ export const perTransaction = <A extends Request.Any>(
       else subBatch.push(entry)
     }
     const batch = yield* Effect.fiber
-    yield* Fiber.awaitAll(yield* Effect.forEach(subBatches.values(), (subBatch) => Effect.forkChild(runSubBatch(subBatch, key, batch))))
+    yield* Fiber.awaitAll(
+      yield* Effect.forEach(subBatches.values(), (subBatch) => Effect.forkChild(runSubBatch(subBatch, key, batch)))
+    )
   })
 
   // As `RequestResolver.makeWith`, whose module would make each process load Effect's SQL and persistence.

@@ -122,7 +122,11 @@ export class Past implements Owner {
     for (const wake of this.waiters) wake()
   }
 
-  awaitChanges(snapshot: HeldVersion, trackedRanges: ReadonlyArray<TrackedRange>, version: Version): Effect.Effect<void> {
+  awaitChanges(
+    snapshot: HeldVersion,
+    trackedRanges: ReadonlyArray<TrackedRange>,
+    version: Version
+  ): Effect.Effect<void> {
     return Effect.callback((resume) => {
       if (this.sync !== undefined) this.catchUp(snapshot)
       else if (trackedRanges.some((tracked) => this.unfollowed.has(tracked))) this.follow()

@@ -28,7 +28,8 @@ export const contains = (outer: Range, inner: Range): boolean => outer.start <= 
 
 const overlaps = (a: Range, b: Range): boolean => a.start < b.end && b.start < a.end
 
-const has = (trackedRanges: ReadonlyArray<TrackedRange>, key: Key): boolean => trackedRanges.some(({ end, start }) => start <= key && key < end)
+const has = (trackedRanges: ReadonlyArray<TrackedRange>, key: Key): boolean =>
+  trackedRanges.some(({ end, start }) => start <= key && key < end)
 
 const trackedRangeOf = ({ end, start }: Range, knownUpTo: Version, loss?: SnapshotLoss): TrackedRange => ({
   start,
@@ -59,7 +60,8 @@ export class TrackedRanges {
 
   /** Returns the tracked range that serves `range`. It may be lost. If it is new, calls `onNew` with it first. */
   of(range: Range, onNew: (tracked: TrackedRange) => void): TrackedRange {
-    const known = this.holes.find((hole) => overlaps(hole, range)) ?? this.read.find((tracked) => contains(tracked, range))
+    const known =
+      this.holes.find((hole) => overlaps(hole, range)) ?? this.read.find((tracked) => contains(tracked, range))
     if (known !== undefined) return known
     const { reserve } = this
     if (reserve === undefined) throw new RangeError("A scan has read outside of its ranges")

@@ -54,7 +54,8 @@ it.for<[string, string, boolean]>([
 
 it("a stream of more than 64 different ranges follows all keys", () => {
   const rangesFor = (length: number, step: number) =>
-    new FollowedChanges(Array.from({ length }, (_, i) => tracked(1, String.fromCharCode(i * step, i * step + 1)))).ranges
+    new FollowedChanges(Array.from({ length }, (_, i) => tracked(1, String.fromCharCode(i * step, i * step + 1))))
+      .ranges
   expect([rangesFor(64, 1)?.length, rangesFor(65, 1), rangesFor(65, 0)?.length]).toEqual([64, undefined, 1])
 })
 

@@ -60,7 +60,8 @@ const drawSpans = (prng: Prng): readonly [KeySpan, ...Array<KeySpan>] => {
   return prng.chance(0.6) ? [first!] : [first!, second!]
 }
 
-const knownUpToOf = ({ trackedRanges }: HeldVersion) => Math.min(...trackedRanges.live.map(({ knownUpTo }) => knownUpTo))
+const knownUpToOf = ({ trackedRanges }: HeldVersion) =>
+  Math.min(...trackedRanges.live.map(({ knownUpTo }) => knownUpTo))
 
 const noteOpening = ({ streams }: World, held: HeldVersion): void => {
   const [{ version }, ranges, knownUpTo] = [held, held.interest.ranges ?? spans, knownUpToOf(held)]

@@ -136,7 +136,11 @@ export class Replica {
       // A deposed leader may leave the fragments of an incomplete command. The next leader's first entry is never a
       // fragment, and drops them. So all collected fragments are of one term.
       const { term } = this.fragments[0] ?? entry
-      invariant(term === entry.term, "fragments of two terms never touch", () => `${entry.index}: ${term}, ${entry.term}`)
+      invariant(
+        term === entry.term,
+        "fragments of two terms never touch",
+        () => `${entry.index}: ${term}, ${entry.term}`
+      )
       this.fragments.push(entry)
       return done
     }

@@ -220,9 +220,18 @@ const randomEntry = (roll: (n: number) => number, index: number): Entry => ({
   index,
   term: roll(2 ** 31),
   kind:
-    (["command", "fragment", "noop", "configuration", "version", "openSession", "closeSession", "expireSessions"] as const)[
-      roll(8)
-    ] ?? "noop",
+    (
+      [
+        "command",
+        "fragment",
+        "noop",
+        "configuration",
+        "version",
+        "openSession",
+        "closeSession",
+        "expireSessions"
+      ] as const
+    )[roll(8)] ?? "noop",
   session: roll(1000),
   sequence: roll(2 ** 31) * 2 ** 20,
   resolved: roll(5),
