@@ -39,7 +39,7 @@ import { DocNode } from "./DocNode.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 /** The type of a part. Entries of a record, and parts of an object that may be absent, may be `undefined`. */
-export type Part<A, K extends keyof NonNullable<A>> =
+export type ValueAt<A, K extends keyof NonNullable<A>> =
   | NonNullable<A>[K]
   | (undefined extends A ? undefined : never)
   | (string extends keyof NonNullable<A> ? undefined : never)
@@ -60,7 +60,7 @@ export interface DDoc<in out A, out R = Store> {
    * Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. Throws `RangeError` if the Schema has no
    * such part.
    */
-  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
+  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<ValueAt<A, K>, R>
   /**
    * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
    * `update`.
