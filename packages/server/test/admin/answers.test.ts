@@ -75,7 +75,8 @@ describe("what is wrong", () => {
       assert.deepInclude(status.problems[0], { level: "error", collection: "mails", message, cause: "mailbox full" })
       assert.deepStrictEqual([status.queues[0]!.failing, status.queues[0]!.counts.delayed], [2, 302])
       yield* Effect.andThen(mails.retry("m1"), mails.remove("m2"))
-      assert.deepStrictEqual(yield* InspectJobs.failing("mails"), { count: 0, worst: undefined })
+      assert.strictEqual(yield* InspectJobs.failing("mails"), 0)
+      assert.isEmpty(yield* InspectJobs.listFailing("mails", 10))
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
@@ -165,7 +166,7 @@ describe("jobs", () => {
 })
 
 describe("an entry", () => {
-  const entries = { collection: "people", part: "entries" }
+  const entries = { collection: "people", section: "entries" }
   const seven = { collection: "people", id: "7" }
 
   for (const isOwn of [false, true]) {
@@ -303,10 +304,10 @@ it.live("no view reads more cells of a larger store", () => {
       admin["Admin.jobs"]({ queue: "mails", list: "waiting" }),
       admin["Admin.job"]({ queue: "mails", id: "7" }),
       admin["Admin.schedules"]({ queue: "mails" }),
-      admin["Admin.rows"]({ collection: "people", part: "entries" }),
-      admin["Admin.rows"]({ collection: "people", part: "entries", search: "p1", by: { index: "email" } }),
+      admin["Admin.rows"]({ collection: "people", section: "entries" }),
+      admin["Admin.rows"]({ collection: "people", section: "entries", search: "p1", by: { index: "email" } }),
       admin["Admin.entry"]({ collection: "people", id: "7" }),
-      admin["Admin.rows"]({ collection: "news", part: "messages" }),
+      admin["Admin.rows"]({ collection: "news", section: "messages" }),
       admin["Admin.subscriptions"]({ collection: "news" })
     ]
     for (const [i, view] of views.entries()) {
@@ -314,7 +315,7 @@ it.live("no view reads more cells of a larger store", () => {
       yield* Effect.orDie(view)
       assert.isTrue(cells > 0 && cells < 1_000, `view ${i} has read ${cells} cells`)
     }
-    const { rows } = yield* admin["Admin.rows"]({ collection: "news", part: "messages" })
+    const { rows } = yield* admin["Admin.rows"]({ collection: "news", section: "messages" })
     assert.deepStrictEqual(rows[0]?.fields, { value: `${size}` })
     assert.deepInclude((yield* admin["Admin.subscriptions"]({ collection: "news" }))[0], { unread: 500, hasMore: true })
   }).pipe(Effect.scoped, Effect.provide(served({}, counted)))

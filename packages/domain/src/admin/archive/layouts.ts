@@ -3,7 +3,7 @@
  * indexes are not exported. An import computes them, so you can add, change and remove lines.
  */
 import * as Schema from "effect/Schema"
-import type { Key, Part } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, onlyKey, type Part } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
 import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
@@ -23,12 +23,10 @@ import { jobLayout } from "./jobLayout.ts"
 import {
   expiryField,
   withLineExpiry,
-  expiryPart,
+  expiryFieldOf,
   type Layout,
   type Line,
-  onlyKey,
   stampOf,
-  keysWithin,
   storedValue as value,
   wholeValue
 } from "./Layout.ts"
@@ -62,7 +60,7 @@ const mapLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     keyOf: ({ key }) => key,
-    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryPart(value) }),
+    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryFieldOf(value) }),
     cellOf: ({ key }) => cellOf(key),
     write: (tx, { expiresMillis, key, value }) => {
       const cellKey = cellOf(key)
@@ -78,7 +76,7 @@ const setLayout = (base: Collection<any>): Layout => {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
     keyOf: ({ value }) => value,
-    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryPart(value) }),
+    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryFieldOf(value) }),
     cellOf: ({ value }) => cellOf(value),
     write: (tx, { expiresMillis, value }) => {
       const cellKey = cellOf(value)
@@ -93,7 +91,7 @@ const refLayout = (base: Collection<any>): Layout => {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: ({ value }) => ({ value, ...expiryPart(value) }),
+    read: ({ value }) => ({ value, ...expiryFieldOf(value) }),
     write: (tx, line) => tx.set(base.items, withLineExpiry(base, tx, line["value"], line))
   }
 }
@@ -232,7 +230,7 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
         ...stateOf(key),
         ...(deliveries === 0 ? {} : { deliveries }),
         ...(failure === undefined ? {} : { failure }),
-        ...expiryPart(value)
+        ...expiryFieldOf(value)
       }
     },
     write: (tx, line, index) => {

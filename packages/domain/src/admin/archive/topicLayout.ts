@@ -4,7 +4,7 @@
  * stores.
  */
 import * as Schema from "effect/Schema"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, onlyKey } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
@@ -12,12 +12,10 @@ import { type Cursor, cursorOf, cursorValue } from "../../data/collections/topic
 import {
   expiryField,
   withLineExpiry,
-  expiryPart,
+  expiryFieldOf,
   type Layout,
   type Line,
-  onlyKey,
   stampOf,
-  keysWithin,
   storedValue as value,
   wholeValue
 } from "./Layout.ts"
@@ -85,7 +83,7 @@ export const topicLayout = (base: Collection<any>): Layout => {
         const line = { subscription: decodePart(key, subscriptions.length).part }
         return { kind: "subscription", cursor: cursorOf(value), line }
       }
-      const line = { value, ...expiryPart(value) }
+      const line = { value, ...expiryFieldOf(value) }
       return { kind: "message", cursor: key.slice(base.items.length), line }
     },
     readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),

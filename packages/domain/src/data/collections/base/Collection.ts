@@ -13,7 +13,7 @@ import { millisOf, millisOption } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import type { CommitRecord } from "../../../core/commits/Commit.ts"
-import { type Key, successor } from "../../../core/keys/Key.ts"
+import { type Key, type KeySpan, successor } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { typeId } from "../../../core/typeId.ts"
 import { Value } from "../../../core/values/Value.ts"
@@ -30,24 +30,11 @@ import { newerReads } from "../../schema/newerValues.ts"
 import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
 import { addFenceCheck, readWithFence } from "../../../stm/run/writeFences.ts"
 import { noteExpiredRead } from "../../../stm/store/expiredReads.ts"
-import type { KeySpan } from "../../../stm/store/scan.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { FirstReads, Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../stm/run/Operation.ts"
-
-/** Options of all collections. */
-export interface Options<Id> {
-  /** The store of the collection: `Store` (default), or a class made by `Store.named`. */
-  readonly store?: StoreKey<Id> | undefined
-  /**
-   * How long a value lives after it was set, by the store's clock if the store has one. A single `set` can
-   * override it. Default: forever. A change applies to values that are set from then on. The others keep their expiry
-   * time, or stay without one, also when they are updated.
-   */
-  readonly timeToLive?: Duration.Input | undefined
-}
 
 /** Options of a single `set`. */
 export interface SetOptions {
@@ -131,11 +118,12 @@ export interface CollectionOptions<A> {
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
   readonly migrates?: Migrates | undefined
-  readonly part?: RegistrationOptions["part"]
+  readonly subSchema?: RegistrationOptions["subSchema"]
   /**
-   * The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and `part`.
+   * The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and
+   * `subSchema`.
    */
-  readonly parts?: ReadonlyArray<Collection<any>> | undefined
+  readonly subSchemas?: ReadonlyArray<Collection<any>> | undefined
 }
 
 /** A collection without the methods of its kind. */
@@ -159,7 +147,7 @@ export class Collection<A> {
   readonly timeToLiveMillis: number
   readonly registration: Registration
   readonly values: CollectionValues<A>
-  readonly parts: ReadonlyArray<Collection<any>>
+  readonly subSchemas: ReadonlyArray<Collection<any>>
   /** What the engine needs to remove expired values. `undefined` for kinds whose values never expire. */
   readonly expiring: ExpiringCollection | undefined
   /** What runs once per store, before the first operation. */
@@ -181,7 +169,7 @@ export class Collection<A> {
     this.migratedKey = this.meta + encodePart("migrated")
     this.codec = options.value
     this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
-    this.parts = options.parts ?? []
+    this.subSchemas = options.subSchemas ?? []
     this.registration = new Registration({
       name,
       kind,
@@ -190,8 +178,8 @@ export class Collection<A> {
       codec: options.value,
       migrations: options.migrations,
       mustMigrateFirst: options.migrates === "onRewrite",
-      part: options.part,
-      parts: this.parts.map(({ registration }) => registration)
+      subSchema: options.subSchema,
+      subSchemas: this.subSchemas.map(({ registration }) => registration)
     })
     this.values = new CollectionValues(this.registration, options.value, options.migrates)
     const { evict, indexes } = hooks
@@ -264,7 +252,7 @@ export class Collection<A> {
 
   /**
    * The keys that a change stream must follow besides its items: the revision and `migratedKey`. `beginsRevision` and
-   * `markOf` look for them in a commit.
+   * `migrationFlagOf` look for them in a commit.
    */
   get upkeepRanges(): ReadonlyArray<KeySpan> {
     return [revisionKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
@@ -280,7 +268,7 @@ export class Collection<A> {
    * Returns `{ isMigration: true }` if `migrate` has made this commit, otherwise `{}`. Change streams add it to each
    * change.
    */
-  markOf({ changes }: CommitRecord): { readonly isMigration?: true } {
+  migrationFlagOf({ changes }: CommitRecord): { readonly isMigration?: true } {
     return changes.some(({ key }) => key === this.migratedKey) ? { isMigration: true } : {}
   }
 

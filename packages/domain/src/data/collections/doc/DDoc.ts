@@ -20,7 +20,7 @@ import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { checkLength, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import { deepFreeze } from "../../../core/values/Sharing.ts"
-import type { Value } from "../../../core/values/Value.ts"
+import { hasSameBytes, type Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { Codec } from "../../schema/Codec.ts"
 import { fromKeyError } from "../../schema/Key.ts"
@@ -40,7 +40,7 @@ import { DocNode } from "./DocNode.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 /** The type of a part. Entries of a record, and parts of an object that may be absent, may be `undefined`. */
-export type Part<A, K extends keyof NonNullable<A>> =
+export type ValueAt<A, K extends keyof NonNullable<A>> =
   | NonNullable<A>[K]
   | (undefined extends A ? undefined : never)
   | (string extends keyof NonNullable<A> ? undefined : never)
@@ -61,7 +61,7 @@ export interface DDoc<in out A, out R = Store> {
    * Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. Throws `RangeError` if the Schema has no
    * such part.
    */
-  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
+  readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<ValueAt<A, K>, R>
   /**
    * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
    * `update`.
@@ -422,7 +422,7 @@ class Impl<A> implements DDoc<A, any> {
         newerReads.noteRemoval(tx, key)
         tx.delete(key)
       }
-      if (leaf !== undefined && isSame(leaf, stored)) next.delete(key)
+      if (leaf !== undefined && hasSameBytes(leaf, stored)) next.delete(key)
     }
     for (const [key, leaf] of next) tx.set(key, leaf)
   }
@@ -463,6 +463,3 @@ const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== 
 /** The value of a part in the whole object. */
 const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>
   path.reduce<any>((value, key) => (value !== undefined && Object.hasOwn(value, key) ? value[key] : undefined), whole)
-
-const isSame = ({ bytes }: Value, { bytes: other }: Value): boolean =>
-  bytes.length === other.length && bytes.every((byte, i) => byte === other[i])
