@@ -1,5 +1,6 @@
 /**
- * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, or a vitest project.
+ * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, a vitest project,
+ * or a shard of the mutants, such as `mutants:2/8`.
  * The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
  * - Without a flag, it runs the checks and `projectsOfCi`, and stops at the first step that fails.
@@ -81,12 +82,18 @@ const replay = ({ env, file, testName = "." }: FailedSeed): TestRun => {
 const failedSeedsOf = ({ report }: TestRun): ReadonlyArray<FailedSeed> =>
   failedSeeds.filter(({ file }) => report?.testResults.some(({ name }) => pathOf(name) === file))
 
+const runStep = (step: string): TestRun => {
+  if (step === "check") return checkRun(npm(step, ["run", "check", ...checkFlags]))
+  const [name, shard = "1/1"] = step.split(":")
+  if (name === "mutants") return checkRun(npm(step, ["run", "mutations", "--", "--shard", shard]), "npm run mutations")
+  return test(step, commandOf(step), variables)
+}
+
 console.log(note)
 const runs: Array<TestRun> = []
 const failures: Array<string> = []
 for (const step of steps) {
-  const run =
-    step === "check" ? checkRun(npm(step, ["run", "check", ...checkFlags])) : test(step, commandOf(step), variables)
+  const run = runStep(step)
   for (const each of [run, ...(mode === "all" ? failedSeedsOf(run).map(replay) : [])]) {
     runs.push(each)
     failures.push(...describeFailures(step, each))

@@ -35,9 +35,9 @@ export interface TestRun {
   readonly report: Report | undefined
 }
 
-/** `npm run check` counts as one test. */
-export const checkRun = (exit: number): TestRun => {
-  const testResults = [{ name: "npm run check", status: exit === 0 ? "passed" : "failed", assertionResults: [] }]
+/** A command without a report counts as one test. */
+export const checkRun = (exit: number, name = "npm run check"): TestRun => {
+  const testResults = [{ name, status: exit === 0 ? "passed" : "failed", assertionResults: [] }]
   return { exit, report: { numPassedTests: exit === 0 ? 1 : 0, numFailedTests: 0, testResults } }
 }
 

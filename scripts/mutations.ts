@@ -2,10 +2,10 @@
  * Mutation testing: applies the mutants of `test/mutants`, one at a time, and checks that a test kills each. Works on a
  * copy in a temporary folder.
  *
- *   npm run mutations -- [--only NAME,NAME] [--list | --check]
+ *   npm run mutations -- [--only NAME,NAME] [--shard I/N] [--list | --check]
  *
  * `NAME` is the id of a mutant or the name of a table. `--check` runs no test: it only checks that each mutant still applies
- * and that its test file exists.
+ * and that its test file exists. `--shard 2/8` takes the second of eight shares, for one of eight machines.
  */
 import { spawn } from "node:child_process"
 import * as Fs from "node:fs"
@@ -134,13 +134,20 @@ const faultOf = (mutant: Mutant): ReadonlyArray<string> => {
 }
 
 const { values: args } = parseArgs({
-  options: { only: { type: "string" }, list: { type: "boolean" }, check: { type: "boolean" } }
+  options: { only: { type: "string" }, shard: { type: "string" }, list: { type: "boolean" }, check: { type: "boolean" } }
 })
 const all = load()
 const only = args.only?.split(",")
 const unknown = only?.find((name) => !all.some(({ id, table }) => name === id || name === table))
 if (unknown !== undefined) throw new Error(`no mutant or table is called ${unknown}`)
-const mutants = all.filter(({ id, table }) => only === undefined || only.includes(id) || only.includes(table))
+const chosen = all.filter(({ id, table }) => only === undefined || only.includes(id) || only.includes(table))
+const [shard = 0, shards = 0] = (args.shard ?? "1/1").split("/").map(Number)
+if (!(shard >= 1 && shard <= shards)) throw new Error(`--shard must be like 2/8, not ${args.shard}`)
+/** Mutants with the same tests, which run once without a mutant. */
+const groups = [
+  ...Map.groupBy(chosen, ({ env, test, testName }) => JSON.stringify([test, testName, env])).values()
+].filter((_, i) => i % shards === shard - 1)
+const mutants = groups.flat()
 if (args.list === true) {
   for (const { description, id, table } of mutants) console.log(`${table} ${id}: ${description}`)
   process.exit()
@@ -151,8 +158,6 @@ if (args.check === true || faults.length > 0) {
   process.exit(faults.length === 0 ? 0 : 1)
 }
 
-/** Mutants with the same tests, which run once without a mutant. */
-const groups = [...Map.groupBy(mutants, ({ env, test, testName }) => JSON.stringify([test, testName, env])).values()]
 let killed = 0
 
 const work = async (copy: string): Promise<void> => {

@@ -5,7 +5,8 @@ on:
   push:
     branches: [main]
   pull_request:
-  # These three run `.ci/run --all`. The caller is release.yaml, for a tag. The second schedule runs `--search`.
+  # These three run `.ci/run --all` and the mutants. The caller is release.yaml, for a tag. The second schedule runs
+  # `--search` instead.
   schedule:
     - cron: "17 2 * * *"
     - cron: "17 4 * * *"
@@ -52,6 +53,25 @@ jobs:
         with:
           name: coverage
           path: coverage
+
+  # One after the other, the mutants would take up to four hours. A survivor fails its job.
+  mutants:
+    if: ${{ github.event.schedule == '17 2 * * *' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6, 7, 8]
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: node:24-bookworm
+      options: --init --privileged --shm-size 4g
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run mutants:${{ matrix.shard }}/${{ strategy.job-total }}
 
   # The quick and the long tests with what else users may have.
   compatibility:

@@ -3,12 +3,16 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
+import type { Backend } from "@weft/domain/Backend"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
-import { prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { existsKey, heartbeatKey, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { Operation } from "@weft/domain/extension"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
+import { Situations } from "@weft/domain/test/Situations"
+import * as Prng from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
@@ -25,6 +29,7 @@ const isAllotment = (request: CommitRequest): boolean =>
   addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
 
 type Step = Effect.Effect<unknown, StoreError, Store>
+type Service = Store["Service"]
 type Consume = (got: Array<number>, process: number) => Step
 
 interface Options {
@@ -36,6 +41,8 @@ interface Options {
   readonly rival?: Step
   /** Adds the tasks. */
   readonly fill?: Step
+  /** Changes the connection of each taker. It gets the stores of that taker and of another process. */
+  readonly wrap?: (backend: Backend["Service"], stores: () => readonly [Service, Service]) => Backend["Service"]
 }
 
 const addMany = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: "unbounded" })
@@ -46,8 +53,11 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {
-    const stores = yield* Effect.forEach(got, (_, i) => open(i < (options.dying ?? 0)))
-    const inOther = Effect.provideService(Store, yield* open())
+    const stores: ReadonlyArray<Service> = yield* Effect.forEach(got, (_, i) =>
+      open(i < (options.dying ?? 0), (backend) => options.wrap?.(backend, () => [stores[i]!, other]) ?? backend)
+    )
+    const other = yield* open()
+    const inOther = Effect.provideService(Store, other)
     for (const store of stores) {
       yield* Effect.provideService(Effect.andThen(Sessions.current(Store), bag.count(task)), Store, store)
     }
@@ -139,6 +149,48 @@ it("takes lose no task if they are interrupted and replies are lost", async () =
   const impatient: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
   expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(20)
+})
+
+it("a taker whose session ends between its ticket and its take gets no task under that session", async () => {
+  const moments = ["after the ticket", "before the commit of the take"] as const
+  const situations = new Situations([...moments, "the cleanup comes before the take", "the cleanup comes later"])
+  const prng = Prng.make(Prng.chooseSeed())
+  const endSession = Effect.fnUntraced(function* ([taker, other]: readonly [Service, Service]) {
+    const { id } = yield* Effect.provideService(Sessions.current(Store), Store, taker)
+    const inOther = Effect.provideService(Store, other)
+    yield* inOther(Operation.make(Store, "end", (tx) => [existsKey(id), heartbeatKey(id)].forEach((key) => tx.delete(key))))
+    const [cleanUp, isLate] = [inOther(Sessions.runCleanup(Store, id)), prng.chance(0.7)]
+    situations.note(isLate ? "the cleanup comes later" : "the cleanup comes before the take")
+    yield* isLate ? Effect.forkDetach(Effect.delay(cleanUp, prng.between(1, 12))) : cleanUp
+  }, Effect.orDie)
+  const wrap: Options["wrap"] = (backend, stores) => {
+    let next: (typeof moments)[number] | undefined
+    const endIf = (moment: (typeof moments)[number]) =>
+      Effect.suspend(() => {
+        if (next !== moment) return Effect.void
+        next = undefined
+        situations.note(moment)
+        return endSession(stores())
+      })
+    const commit: typeof backend.commit = Effect.fnUntraced(function* (requests) {
+      yield* endIf("before the commit of the take")
+      const replies = yield* backend.commit(requests)
+      if (requests.some(isAllotment) && prng.chance(0.2)) next = prng.pick(moments)
+      yield* endIf("after the ticket")
+      return replies
+    })
+    return { ...backend, commit }
+  }
+  // A task counts when its work begins. The cleanup would give a lease under an ended session to a second worker.
+  const work: Consume = (got) =>
+    Effect.scoped(
+      Effect.flatMap(bag.takeLeased(task), ({ done, tuple }) => {
+        got.push(tuple[1])
+        return Effect.delay(done, 10)
+      })
+    )
+  for (const consume of [work, take]) await drain(8, consume, { wrap })
+  situations.assertAllReached()
 })
 
 it("the task that was allotted to a dead process goes to another", async () => {

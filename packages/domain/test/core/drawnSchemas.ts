@@ -3,6 +3,7 @@ import * as DateTime from "effect/DateTime"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Prng from "../../testing/Prng.ts"
 
 export interface Drawn {
@@ -63,6 +64,49 @@ export class SchemaDrawer {
     return this.random
       .pick([this.struct, this.struct, this.instance, this.array, this.tuple, this.tagged])
       .call(this, 2)
+  }
+
+  /** Draws a Schema for a key. Some have a quick test, and the others differ from such a Schema in one respect. */
+  key(): Drawn {
+    const { random } = this
+    if (random.chance(0.3)) return this.keyElement()
+    const elements = Array.from({ length: random.between(1, 3) }, () => this.keyElement())
+    const schemas = elements.map(({ schema }) => schema)
+    const tuple = Schema.Tuple(schemas)
+    const isRefused = Schema.makeFilter(() => false)
+    const reversed = SchemaGetter.transform((all: ReadonlyArray<unknown>) => all.toReversed())
+    const others = [
+      tuple.check(isRefused),
+      Schema.flip(Schema.flip(tuple).check(isRefused)),
+      Schema.Array(Schema.Unknown).pipe(Schema.decodeTo(tuple, { decode: reversed, encode: reversed })),
+      Schema.Tuple([...schemas.slice(0, -1), Schema.optionalKey(schemas.at(-1)!)]),
+      Schema.TupleWithRest(tuple, [Schema.Int, Schema.Boolean])
+    ]
+    const value = () => {
+      const all = elements.map((element) => element.value())
+      if (!this.isFault()) return all
+      const arrayLike = { length: all.length, [Symbol.iterator]: () => all.values() }
+      return random.pick([all.slice(0, -1), [...all, all[0]], [...all, undefined], all[0], arrayLike])
+    }
+    return { schema: random.chance(0.6) ? tuple : random.pick<Schema.Top>(others), value }
+  }
+
+  private keyElement(): Drawn {
+    const { random } = this
+    const throwsIfEmpty = Schema.makeFilter((text: string) => text[0]!.length > 0)
+    const [schema, values] = random.pick<readonly [Schema.Top, ReadonlyArray<unknown>]>([
+      [Schema.String, texts],
+      [Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(3)), texts],
+      [Schema.String.check(throwsIfEmpty), ["", "a"]],
+      [Schema.Number, floats],
+      [Schema.Int, [...integers, ...decimals]],
+      [Schema.Boolean, [true, false]],
+      [Schema.Literal(1), [1, 1, 1, "1", true, 2]],
+      [Schema.Literal("a").check(Schema.makeFilter(() => false)), ["a"]],
+      [Schema.NumberFromString, integers],
+      [Schema.BigInt, bigints]
+    ])
+    return { schema, value: () => random.pick(this.isFault() ? misfits : values) }
   }
 
   private any(depth: number): Drawn {

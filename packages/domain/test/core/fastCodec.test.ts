@@ -14,10 +14,12 @@ import { Value } from "../../src/core/values/Value.ts"
 import { codecBytes, headerBytes, withHeader } from "../../src/core/values/ValueCodec.ts"
 import { withDeliveries, withExpiry } from "../../src/core/values/ValueMetadata.ts"
 import { FastCodec } from "../../src/data/schema/fast/FastCodec.ts"
+import { quickKeyOf, quickTestOf } from "../../src/data/schema/fast/quickTests.ts"
 import { ordererOf } from "../../src/data/schema/fieldOrder.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { isFullScale } from "../../testing/scale.ts"
 import { exactText } from "../support/schemas/exactText.ts"
+import { Situations } from "../support/Situations.ts"
 import { SchemaDrawer } from "./drawnSchemas.ts"
 
 const seed = Prng.chooseSeed()
@@ -166,6 +168,31 @@ describe("on generated Schemas, the fast codec", () => {
       expect([fast.read(written), fast.read(stored)].map(textOf), replay).toEqual([text, text])
     })
   })
+})
+
+it("on generated Schemas, a quick test takes only what the Schema takes, and encodes a key as the Schema does", () => {
+  const situations = new Situations(["a valid primitive", "a valid tuple", "too many elements", "too few elements"])
+  const drawer = new SchemaDrawer(Prng.make(seed))
+  for (let i = 0; i < schemas; i++) {
+    const { schema, value } = drawer.key()
+    const { ast } = schema
+    const [encodeQuickly, isValid] = [quickKeyOf(ast), quickTestOf(ast)]
+    if (encodeQuickly === undefined) continue
+    const encode = Schema.encodeUnknownExit(schema as Schema.Codec<unknown>)
+    for (let j = 0; j < 2 * valuesOfEach; j++) {
+      drawer.faultRate = j % 2 === 0 ? 0 : 0.4
+      const input = value()
+      const [expected, encoded] = [encode(input), encodeQuickly(input)]
+      expect(encoded, replay).toStrictEqual(Exit.isSuccess(expected) ? expected.value : undefined)
+      if (isValid !== undefined) expect(isValid(input), replay).toBe(Exit.isSuccess(expected))
+      situations.note(Array.isArray(encoded) ? "a valid tuple" : "a valid primitive", encoded !== undefined)
+      if (ast._tag !== "Arrays" || !Array.isArray(input)) continue
+      const { length } = ast.elements
+      situations.note("too many elements", input.length > length && Exit.isSuccess(encode(input.slice(0, length))))
+      situations.note("too few elements", input.length < length)
+    }
+  }
+  situations.assertAllReached()
 })
 
 describe("the fast codec", () => {

@@ -66,7 +66,7 @@ const noReply = StoreError.make(
 export const make = (isAllotment: (request: CommitRequest) => boolean, loseEvery = Infinity) => {
   const server = MemoryBackend.make()
   const counts = { calls: 0, commits: 0, allotments: 0, conflicts: 0, priorities: 0 }
-  const open = (dies = false) => {
+  const open = (dies = false, wrap = (same: Service) => same) => {
     let isDead = false
     const there = Effect.suspend(() => (isDead ? Effect.fail(noReply) : Effect.sleep(1)))
     const commit: typeof server.commit = (requests) =>
@@ -77,7 +77,7 @@ export const make = (isAllotment: (request: CommitRequest) => boolean, loseEvery
         counts.conflicts += replies.filter(({ _tag }) => _tag === "Conflict").length
         return ++counts.commits % loseEvery === 0 ? Effect.fail(noReply) : Effect.succeed(replies)
       })
-    const far = remote({ ...server, commit }, { there })
+    const far = wrap(remote({ ...server, commit }, { there }))
     const process = openProcess({
       ...far,
       read: (request) => {

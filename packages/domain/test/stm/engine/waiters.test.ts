@@ -2,7 +2,8 @@
 import { assert, it } from "vitest"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { type Waiter, Waiters } from "../../../src/stm/waiting/Waiters.ts"
-import { Prng } from "../../../testing/Prng.ts"
+import { chooseSeed, Prng } from "../../../testing/Prng.ts"
+import { Situations } from "../../support/Situations.ts"
 
 const waiterFor = (start: string, end: string): Waiter => ({
   keys: [],
@@ -30,6 +31,63 @@ it("a changed key wakes exactly those whose ranges contain it", () => {
       assert.deepStrictEqual(waiters.snapshot(), left, `WEFT_SEED=${seed}, round ${round}, key ${JSON.stringify(key)}`)
     }
   }
+})
+
+it("a commit wakes a waiter once, and shows its filter each key that it has read, but only from its own feed", async () => {
+  const situations = new Situations(["a filter gets several keys", "a key is read twice", "another feed", "an old commit"])
+  const prng = new Prng(chooseSeed())
+  const [keys, feeds] = [["a", "b", "c", "d", "e"], [undefined, {}, {}]]
+  const some = (most: number) => prng.shuffle(keys).slice(0, prng.below(most + 1))
+  const waiters = new Waiters()
+  const waiting = new Map<Waiter, { readonly id: number; readonly passes: boolean }>()
+  const events: Array<string> = []
+  for (let id = 0; id < 1_000; id++) {
+    const passes = prng.chance(0.5)
+    const wakes = (version: number, touched: ReadonlyArray<string>) => {
+      events.push(`${id} sees ${touched.join()} at ${version}`)
+      return passes
+    }
+    const added: Waiter = {
+      keys: some(2),
+      ranges: some(2).map((start) => ({ start, end: prng.pick(keys) })),
+      version: id - 1 + prng.below(3),
+      wakes: prng.chance(0.6) ? wakes : undefined,
+      feed: prng.pick(feeds),
+      wake: () => events.push(`${id} wakes`)
+    }
+    waiters.add(added)
+    waiting.set(added, { id, passes })
+
+    const [changed, feed] = [some(3), prng.pick(feeds)]
+    const expected: Array<string> = []
+    for (const [waiter, own] of waiting) {
+      const readsOf = (key: string) =>
+        Number(waiter.keys.includes(key)) + waiter.ranges.filter(({ end, start }) => start <= key && key < end).length
+      const touched = changed.filter((key) => readsOf(key) > 0)
+      if (touched.length === 0) continue
+      const [isOld, isForeign] = [id <= waiter.version, waiter.wakes !== undefined && waiter.feed !== feed]
+      situations.note("an old commit", isOld)
+      situations.note("another feed", isForeign)
+      if (isOld || isForeign) continue
+      if (waiter.wakes !== undefined) {
+        expected.push(`${own.id} sees ${touched.join()} at ${id}`)
+        situations.note("a filter gets several keys", touched.length > 1)
+        situations.note("a key is read twice", readsOf(touched[0]!) > 1)
+        if (!own.passes) continue
+      }
+      expected.push(`${own.id} wakes`)
+      waiting.delete(waiter)
+    }
+    waiters.notify(id, changed, feed)
+    assert.isFalse(events.some((event) => event.endsWith("wakes")), "A waiter has run on the stack of the commit")
+    await Promise.resolve()
+    assert.sameMembers(events.splice(0), expected, `WEFT_SEED=${prng.seed}, commit ${id}`)
+
+    const leaving = waiting.size > 8 ? prng.pick([...waiting.keys()]) : undefined
+    if (leaving !== undefined) assert.strictEqual(waiters.remove(leaving), waiting.delete(leaving))
+    assert.strictEqual(waiters.size, waiting.size)
+  }
+  situations.assertAllReached()
 })
 
 it("a commit costs O(log n) if n wait for other ranges", () => {

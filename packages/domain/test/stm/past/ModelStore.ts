@@ -61,6 +61,12 @@ export class ModelStore {
     this.noteState()
   }
 
+  /** Sets or deletes one key. */
+  write(key: string, _tag: "Set" | "Delete"): void {
+    this.commit([_tag === "Set" ? { _tag, key, value: number(this.sequence + 1) } : { _tag, key }])
+    this.noteState()
+  }
+
   /** Sends half of `maxRecentBytes` through the streams of a span, in a value that no reader can see. */
   flood(span: KeySpan): void {
     const key = `${span.start} large`

@@ -1,0 +1,189 @@
+/**
+ * Requests of several processes queue for a tree lock or a semaphore, and leave in random order. After each step, exactly
+ * those hold their lock that a plain model of the queue grants. Many queues are longer than a waiter reads at once.
+ */
+import { Effect, Fiber } from "effect"
+import { deepStrictEqual } from "node:assert"
+import { it } from "vitest"
+import { exclusive, firstLimit } from "../../../src/core/locks/TicketsAhead.ts"
+import { Coordination, Lock, type Store } from "../../../src/index.ts"
+import { chooseSeed, Prng } from "../../../testing/Prng.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { Situations } from "../../support/Situations.ts"
+import { farStore } from "../../stm/verify/support/farStore.ts"
+import { scale } from "../../stm/verify/support/scale.ts"
+
+const situations = new Situations([
+  "all the tickets that a writer has first read are gone, and an earlier reader still holds",
+  "all the tickets that a request for permits has first read are gone, and it must still wait",
+  "the tickets that a request for permits first reads are too light to show that it must wait",
+  "a request fits, but one before it does not",
+  "a waiter leaves",
+  "several requests leave at once",
+  "a holder changes its mode ahead of a waiter"
+])
+
+type Step<A = unknown> = Effect.Effect<A, unknown, Store>
+
+interface Request<Claim> {
+  claim: Claim
+  /** The requests that were in the queue when this one came. */
+  readonly cameAfter: ReadonlyArray<Request<Claim>>
+  /** Set by the grant. */
+  change?: (claim: Claim) => Step
+}
+
+/** A kind of lock, with its model. */
+interface Kind<Claim> {
+  /** A large claim is one to write, or one for most of the permits. */
+  readonly draw: (isLarge: boolean) => Claim
+  /** Calls `onGrant`, and holds the lock until it is interrupted. */
+  readonly hold: (claim: Claim, onGrant: (change: (claim: Claim) => Step) => void) => Step
+  readonly isGranted: (claim: Claim, ahead: ReadonlyArray<Claim>) => boolean
+  /** The claim to which a holder may change without waiting. */
+  readonly changed: (claim: Claim, others: ReadonlyArray<Claim>) => Claim | undefined
+  /** Gets a waiter, and the requests that are still ahead of it. */
+  readonly noteWaiter: (waiter: Request<Claim>, ahead: ReadonlyArray<Request<Claim>>) => void
+}
+
+interface PathClaim {
+  readonly mode: "read" | "write"
+  readonly path: string
+}
+
+const conflict = (a: PathClaim, b: PathClaim) =>
+  (a.mode === "write" || b.mode === "write") && (a.path.startsWith(b.path) || b.path.startsWith(a.path))
+
+const treeLock = (prng: Prng): Kind<PathClaim> => {
+  const tree = Lock.make("tree")
+  const paths = prng.pick([["/a"], ["/a"], ["/a", "/a", "/a", "/a/x"], ["/", "/a", "/a/x", "/a/y", "/b"]])
+  return {
+    draw: (isLarge) => ({ mode: isLarge ? "write" : "read", path: prng.pick(paths) }),
+    hold: ({ mode, path }, onGrant) =>
+      Effect.scoped(
+        Effect.flatMap(tree[mode](path).scoped, (held) => {
+          onGrant((to) => (to.mode === "write" ? held.upgrade({ write: [path] }) : held.downgrade({ read: [path] })))
+          return Effect.never
+        })
+      ),
+    isGranted: (claim, ahead) => !ahead.some((other) => conflict(claim, other)),
+    changed: ({ mode, path }, others) => {
+      const changed = { mode: mode === "read" ? "write" : "read", path } as const
+      return others.some((other) => conflict(changed, other)) ? undefined : changed
+    },
+    noteWaiter: ({ cameAfter, claim }, ahead) => {
+      const readers = cameAfter.filter((other) => other.claim.mode === "read" && other.claim.path === claim.path)
+      const firstRead = readers.slice(-firstLimit(exclusive))
+      const obstacles = ahead.filter((other) => conflict(claim, other.claim))
+      situations.note(
+        "all the tickets that a writer has first read are gone, and an earlier reader still holds",
+        obstacles.every((other) => readers.includes(other) && !firstRead.includes(other))
+      )
+    }
+  }
+}
+
+interface Demand {
+  readonly weight: number
+  readonly permits: number
+}
+
+const weightOf = (demands: ReadonlyArray<Demand>) => demands.reduce((sum, { weight }) => sum + weight, 0)
+
+const semaphore = (prng: Prng): Kind<Demand> => {
+  const least = prng.pick([2, 5, 24])
+  // Two releases of an application may disagree about the permits.
+  const allPermits = prng.pick([[least], [least, least + 3]])
+  const fits = (claim: Demand, ahead: ReadonlyArray<Demand>) => weightOf([...ahead, claim]) <= claim.permits
+  return {
+    draw: (isLarge) => ({ weight: isLarge ? least - prng.below(2) : 1, permits: prng.pick(allPermits) }),
+    hold: ({ permits, weight }, onGrant) => {
+      const granted = Effect.sync(() => onGrant(() => Effect.void))
+      return Coordination.semaphore("a", { permits }).take(weight).withLock(Effect.andThen(granted, Effect.never))
+    },
+    isGranted: (claim, ahead) => [...ahead, claim].every((each, i) => fits(each, ahead.slice(0, i))),
+    changed: () => undefined,
+    noteWaiter: ({ cameAfter, claim }, ahead) => {
+      const firstRead = cameAfter.slice(-firstLimit(claim))
+      const claimsOf = (requests: typeof ahead) => requests.map((each) => each.claim)
+      situations.note(
+        "all the tickets that a request for permits has first read are gone, and it must still wait",
+        !firstRead.some((other) => ahead.includes(other))
+      )
+      situations.note(
+        "the tickets that a request for permits first reads are too light to show that it must wait",
+        firstRead.length < cameAfter.length && weightOf(claimsOf(firstRead)) < claim.permits
+      )
+      situations.note("a request fits, but one before it does not", fits(claim, claimsOf(ahead)))
+    }
+  }
+}
+
+const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) {
+  const open = farStore()
+  const processes = yield* Effect.forEach([false, true, true], (hasCache) => open({ hasCache }))
+  const queue: Array<Request<Claim>> = []
+  const callers = new Map<Request<Claim>, { fiber: Fiber.Fiber<unknown, unknown>; process: number }>()
+  const claimsOf = (requests: typeof queue) => requests.map(({ claim }) => claim)
+  /** So many small requests come first. */
+  const crowd = prng.pick([2, 11, 13, 19])
+
+  const compare = Effect.gen(function* () {
+    yield* Effect.sleep(40)
+    const granted = queue.map(({ claim }, i) => kind.isGranted(claim, claimsOf(queue.slice(0, i))))
+    deepStrictEqual(
+      queue.map(({ change, claim }) => ({ ...claim, holds: change !== undefined })),
+      queue.map(({ claim }, i) => ({ ...claim, holds: granted[i] }))
+    )
+    for (const [i, request] of queue.entries()) if (!granted[i]) kind.noteWaiter(request, queue.slice(0, i))
+  })
+  const arrive = Effect.fnUntraced(function* (largeRate: number) {
+    const request: Request<Claim> = { claim: kind.draw(prng.chance(largeRate)), cameAfter: [...queue] }
+    const process = prng.below(processes.length)
+    const holding = kind.hold(request.claim, (change) => (request.change = change))
+    callers.set(request, { process, fiber: yield* Effect.forkScoped(processes[process]!.run(holding)) })
+    queue.push(request)
+    yield* compare
+  })
+  const changeMode = Effect.gen(function* () {
+    const holder = prng.pick(queue.filter(({ change }) => change !== undefined))
+    // A later request that waits is no obstacle to an upgrade.
+    const others = queue.filter((each, i) => each !== holder && (i < queue.indexOf(holder) || each.change !== undefined))
+    const claim = kind.changed(holder.claim, claimsOf(others))
+    if (claim === undefined) return
+    situations.note("a holder changes its mode ahead of a waiter", others.length < queue.length - 1)
+    yield* processes[callers.get(holder)!.process]!.run(holder.change!(claim))
+    holder.claim = claim
+    yield* compare
+  })
+  // If the first request and a late waiter stay longest, that waiter outlasts all the tickets that it has read.
+  const keepsEnds = prng.chance(0.7)
+  const leave = Effect.gen(function* () {
+    const late = queue.find(({ cameAfter, change }) => change === undefined && cameAfter.length >= crowd)
+    const inner = queue.filter((each, i) => i > 0 && each !== late)
+    const leaving = prng.shuffle(keepsEnds && inner.length > 0 ? inner : queue).slice(0, prng.pick([1, 1, 2, 6]))
+    situations.note("several requests leave at once", leaving.length > 1)
+    for (const request of leaving) {
+      situations.note("a waiter leaves", request.change === undefined)
+      queue.splice(queue.indexOf(request), 1)
+    }
+    yield* Fiber.interruptAll(leaving.map((request) => callers.get(request)!.fiber))
+    yield* compare
+  })
+
+  yield* Effect.replicateEffect(arrive(0), crowd)
+  yield* Effect.replicateEffect(arrive(0.5), prng.between(3, 8))
+  while (queue.length > 0) yield* prng.pick([leave, leave, leave, leave, changeMode, arrive(0.3)])
+}, Effect.scoped)
+
+it("a request holds its lock exactly when those ahead of it allow that", async () => {
+  const first = chooseSeed()
+  for (let seed = first; seed < first + scale(24, 2_000); seed++) {
+    const prng = new Prng(seed)
+    const history = seed % 2 === 0 ? play(prng, treeLock(prng)) : play(prng, semaphore(prng))
+    await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(history, "1 minute")).catch((cause: unknown) => {
+      throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/queues`, { cause })
+    })
+  }
+  situations.assertAllReached()
+})
