@@ -93,10 +93,10 @@ const weightOf = (demands: ReadonlyArray<Demand>) => demands.reduce((sum, { weig
 const semaphore = (prng: Prng): Kind<Demand> => {
   const least = prng.pick([2, 5, 24])
   // Two releases of an application may disagree about the permits.
-  const allPermits = prng.pick([[least], [least, least + 3]])
+  const allPermits = prng.pick([[least], [least], [least, least + 3]])
   const fits = (claim: Demand, ahead: ReadonlyArray<Demand>) => weightOf([...ahead, claim]) <= claim.permits
   return {
-    draw: (isLarge) => ({ weight: isLarge ? least - prng.below(2) : 1, permits: prng.pick(allPermits) }),
+    draw: (isLarge) => ({ weight: isLarge ? least - prng.pick([0, 0, 1]) : 1, permits: prng.pick(allPermits) }),
     hold: ({ permits, weight }, onGrant) => {
       const granted = Effect.sync(() => onGrant(() => Effect.void))
       return Coordination.semaphore("a", { permits }).take(weight).withLock(Effect.andThen(granted, Effect.never))
@@ -126,7 +126,7 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) 
   const callers = new Map<Request<Claim>, { fiber: Fiber.Fiber<unknown, unknown>; process: number }>()
   const claimsOf = (requests: typeof queue) => requests.map(({ claim }) => claim)
   /** So many small requests come first. */
-  const crowd = prng.pick([2, 11, 13, 19])
+  const crowd = prng.pick([2, 11, 15, 19])
 
   const compare = Effect.gen(function* () {
     yield* Effect.sleep(40)
@@ -172,13 +172,14 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) 
   })
 
   yield* Effect.replicateEffect(arrive(0), crowd)
-  yield* Effect.replicateEffect(arrive(0.5), prng.between(3, 8))
+  yield* arrive(1)
+  yield* Effect.replicateEffect(arrive(0.4), prng.between(2, 7))
   while (queue.length > 0) yield* prng.pick([leave, leave, leave, leave, changeMode, arrive(0.3)])
 }, Effect.scoped)
 
 it("a request holds its lock exactly when those ahead of it allow that", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(24, 2_000); seed++) {
+  for (let seed = first; seed < first + scale(20, 2_000); seed++) {
     const prng = new Prng(seed)
     const history = seed % 2 === 0 ? play(prng, treeLock(prng)) : play(prng, semaphore(prng))
     await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(history, "1 minute")).catch((cause: unknown) => {

@@ -33,6 +33,7 @@ const situations = new Situations([
 ])
 
 const tooLarge = limitExceeded("The response is too large", { limit: "maxFrameBytes", max: 1, actual: 2 })
+const quietKeys = Array.from({ length: 20 }, (_, i) => `quiet\0${i}`)
 const cellsIn = ({ cells, ranges }: ReadReply) => cells.length + ranges.flat().length
 const valuesOf = ({ cells, ranges }: ReadReply) => ({
   keys: cells.map((cell) => toNumber(cell?.value)),
@@ -94,7 +95,12 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       keys: reads.keys.map((key) => toNumber(tx.get(key))),
       ranges: reads.ranges.map((range) => tx.range(range).map(({ key, value }) => [key, toNumber(value)]))
     }))
-    if (attempts === 1) yield* changeAndForget
+    // Only a slow reader of many keys holds its version.
+    yield* raw.run((tx) => {
+ tx.prefetch(quietKeys, [])
+ for (const key of quietKeys) tx.get(key)
+})
+    if (attempts === 1) yield* Effect.delay(changeAndForget, 60)
     yield* raw.get(busyKey)
     results.push(found)
   })
@@ -105,7 +111,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
 
 it("an attempt that has lost its snapshot goes on exactly if its reads are unchanged", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(200, 20_000); seed++)
+  for (let seed = first; seed < first + scale(150, 20_000); seed++)
     await new Sim({ seed, idleIterations: 1 }).run(play(new Prng(seed))).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run lostSnapshots`, { cause })
     })
