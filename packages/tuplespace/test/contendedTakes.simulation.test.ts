@@ -128,6 +128,17 @@ it("allotments skip expired tuples", async () => {
   expect((await drain(4, take, { fill })).callsPerTask).toBeLessThan(7)
 })
 
+it("allotments leave the tuples that only share an index entry with their template", async () => {
+  // An index has the same entry for `undefined` and for all objects.
+  const Note = Schema.UndefinedOr(Schema.Struct({ text: Schema.String }))
+  const notes = StoreTupleSpace.make("notes", { tuple: Schema.Tuple([Note, Schema.Int]) })
+  const plain = [undefined, any] as const
+  const add = (i: number) => Effect.andThen(i === 150 ? notes.out([{ text: "" }, -1]) : Effect.void, notes.out([undefined, i]))
+  const consume: Consume = (got) => Effect.map(notes.take(plain), ([, n]) => got.push(n))
+  const { allotments } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
+  expect(allotments).toBeGreaterThan(20)
+})
+
 it("takers that have waited go on with allotments, and don't hold up the producer", async () => {
   const produce = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: 8 })
   const { callsPerTask, priorities } = await drain(16, take, { beside: Effect.delay(produce, 200), fill: Effect.void })

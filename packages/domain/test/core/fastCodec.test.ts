@@ -253,12 +253,14 @@ describe("the fast codec", () => {
       Schema.Tuple([Schema.Int, Schema.optionalKey(Schema.Int)]),
       Schema.TupleWithRest(Schema.Tuple([Schema.String]), [Schema.Int]),
       Schema.Union([A, B]),
+      Schema.Struct({ one: Schema.Union([Schema.Literal(1), Schema.Literals([1, 2])], { mode: "oneOf" }) }),
       Schema.Union([A, Schema.Date]),
       Schema.Union([Schema.Date, Schema.DateFromString]),
       Schema.NullOr(Schema.Tuple([Schema.Literal("tag"), Schema.Int]))
     ]) {
       expect(fastOf(schema)).toBeUndefined()
     }
+    expect(quickTestOf(SchemaBinary.float32.ast)).toBeUndefined()
   })
 
   it("leaves unusual values to SchemaBinary", () => {

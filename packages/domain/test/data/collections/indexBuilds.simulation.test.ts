@@ -8,6 +8,7 @@ import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import { limitExceeded } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { Write } from "../../../src/core/commits/Commit.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { maxBuildItems } from "../../../src/data/collections/map/indexEntries.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
@@ -122,7 +123,7 @@ it("a process that ends with the lease keeps no short-lived process from making 
     })
   ))
 
-const disturbances = ["kill", "pause", "clear"] as const
+const disturbances = ["kill", "pause", "clear", "lost commits"] as const
 const situations = new Situations([...disturbances, "short page", "short step", "builds at two positions"])
 
 /** Makes a store that may refuse the usual pages and steps of a build as too large. */
@@ -149,6 +150,18 @@ const withSmallLimits = (random: Prng.Prng) => {
   return { memory, server }
 }
 
+/** Returns an effect that undoes all commits from now on, and begins a new epoch, as a failover to a late replica does. */
+const failoverToNow = (memory: Backend["Service"]) => {
+  const [sync, all] = [memory.sync!, { start: "", end: "\xff\xff" }]
+  const kept = sync.range(all).map(({ cell: { value }, key }): Write => ({ _tag: "Set", key, value }))
+  return Effect.suspend(() => {
+    const writes: ReadonlyArray<Write> = [{ _tag: "DeleteRange", ...all }, ...kept]
+    const request = { id: { client: "replica", sequence: 1 }, resolvedBelow: 1, base: sync.version, atMillis: 0 }
+    expect(sync.commit([{ ...request, reads: [], ranges: [], writes }])).toMatchObject([{ _tag: "Committed" }])
+    return memory.raiseEpoch!(sync.version)
+  })
+}
+
 /** One process begins to build an index, and is disturbed. A second one has that index, and two more. */
 const history = Effect.fnUntraced(function* (seed: number) {
   const random = Prng.make(seed)
@@ -164,11 +177,14 @@ const history = Effect.fnUntraced(function* (seed: number) {
   })
   yield* Effect.forkScoped(direct.run(Effect.repeat(Effect.delay(write, 10), { times: 50 })))
   yield* early.run(early.first.size)
-  yield* until(() => early.seen.size > 900, eachMillisecond)
-  early.isStopped = true
   const disturbance = disturbances[seed % disturbances.length]!
   situations.note(disturbance)
+  const failover = failoverToNow(memory)
+  if (disturbance === "lost commits") yield* direct.run(fill(size, 10_000))
+  yield* until(() => early.seen.size > 900, eachMillisecond)
+  early.isStopped = true
   if (disturbance === "clear") yield* direct.run(Effect.andThen(plain.clear, fill(size, 10_000)))
+  else if (disturbance === "lost commits") yield* failover
   else yield* Effect.sleep(random.pick([0, 1_100, 1_100]))
   const [ahead] = yield* direct.run(DMap.storedIndexes(plain))
   const { second } = late
