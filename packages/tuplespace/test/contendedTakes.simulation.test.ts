@@ -9,7 +9,7 @@ import { existsKey, heartbeatKey, prefixes } from "@weft/domain/core/sessions/Se
 import { Operation } from "@weft/domain/extension"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
-import type { StoreError } from "@weft/domain/StoreError"
+import { LimitExceeded, make as makeError, type StoreError } from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Situations } from "@weft/domain/test/Situations"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -202,6 +202,30 @@ it("a taker whose session ends between its ticket and its take gets no task unde
     )
   for (const consume of [work, take]) await drain(8, consume, { wrap })
   situations.assertAllReached()
+})
+
+it("an allotment leaves no ticket behind if the store refuses to read its position", async () => {
+  const tooLarge = makeError(new LimitExceeded({ message: "Too large", limit: "answerBytes", max: 0, actual: 1 }))
+  let refusals = 0
+  const wrap: Options["wrap"] = (backend) => {
+    let allotments = 0
+    let isRefusing = false
+    return {
+      ...backend,
+      commit: (requests) => {
+        isRefusing = requests.some(isAllotment) && ++allotments % 8 === 3
+        return backend.commit(requests)
+      },
+      read: (request) => {
+        // A position is read from three ranges of tickets, and one of tuples.
+        if (!isRefusing || request.ranges.length !== 4) return backend.read(request)
+        refusals++
+        return Effect.fail(tooLarge)
+      }
+    }
+  }
+  await drain(4, take, { wrap })
+  expect(refusals).toBeGreaterThan(3)
 })
 
 it("the task that was allotted to a dead process goes to another", async () => {

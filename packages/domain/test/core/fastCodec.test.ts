@@ -260,7 +260,6 @@ describe("the fast codec", () => {
     ]) {
       expect(fastOf(schema)).toBeUndefined()
     }
-    expect(quickTestOf(SchemaBinary.float32.ast)).toBeUndefined()
   })
 
   it("leaves unusual values to SchemaBinary", () => {

@@ -17,6 +17,7 @@ const situations = new Situations([
   "all the tickets that a writer has first read are gone, and an earlier reader still holds",
   "all the tickets that a request for permits has first read are gone, and it must still wait",
   "the tickets that a request for permits first reads are too light to show that it must wait",
+  "a request fits beside more tickets than it first reads",
   "a request fits, but one before it does not",
   "a waiter leaves",
   "several requests leave at once",
@@ -35,7 +36,7 @@ interface Request<Claim> {
 
 /** A kind of lock, with its model. */
 interface Kind<Claim> {
-  /** A large claim is one to write, or one for most of the permits. */
+  /** A large claim is one to write, or one for many permits. */
   readonly draw: (isLarge: boolean) => Claim
   /** Calls `onGrant`, and holds the lock until it is interrupted. */
   readonly hold: (claim: Claim, onGrant: (change: (claim: Claim) => Step) => void) => Step
@@ -90,18 +91,20 @@ interface Demand {
 
 const weightOf = (demands: ReadonlyArray<Demand>) => demands.reduce((sum, { weight }) => sum + weight, 0)
 
-const semaphore = (prng: Prng): Kind<Demand> => {
-  const least = prng.pick([2, 5, 24])
-  // Two releases of an application may disagree about the permits.
-  const allPermits = prng.pick([[least], [least], [least, least + 3]])
+/** Two releases of an application may disagree about the permits, so each request draws from `allPermits`. */
+const semaphore = (prng: Prng, allPermits: ReadonlyArray<number>, large: number): Kind<Demand> => {
   const fits = (claim: Demand, ahead: ReadonlyArray<Demand>) => weightOf([...ahead, claim]) <= claim.permits
   return {
-    draw: (isLarge) => ({ weight: isLarge ? least - prng.pick([0, 0, 1]) : 1, permits: prng.pick(allPermits) }),
+    draw: (isLarge) => ({ weight: isLarge ? prng.pick([large, large, large - 1]) : 1, permits: prng.pick(allPermits) }),
     hold: ({ permits, weight }, onGrant) => {
       const granted = Effect.sync(() => onGrant(() => Effect.void))
       return Coordination.semaphore("a", { permits }).take(weight).withLock(Effect.andThen(granted, Effect.never))
     },
-    isGranted: (claim, ahead) => [...ahead, claim].every((each, i) => fits(each, ahead.slice(0, i))),
+    isGranted: (claim, ahead) => {
+      const isGranted = [...ahead, claim].every((each, i) => fits(each, ahead.slice(0, i)))
+      situations.note("a request fits beside more tickets than it first reads", isGranted && ahead.length > firstLimit(claim))
+      return isGranted
+    },
     changed: () => undefined,
     noteWaiter: ({ cameAfter, claim }, ahead) => {
       const firstRead = cameAfter.slice(-firstLimit(claim))
@@ -119,14 +122,13 @@ const semaphore = (prng: Prng): Kind<Demand> => {
   }
 }
 
-const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) {
+/** `crowd` small requests come first, then a large one, and then some of both sizes. */
+const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>, crowd: number) {
   const open = farStore()
   const processes = yield* Effect.forEach([false, true, true], (hasCache) => open({ hasCache }))
   const queue: Array<Request<Claim>> = []
   const callers = new Map<Request<Claim>, { fiber: Fiber.Fiber<unknown, unknown>; process: number }>()
   const claimsOf = (requests: typeof queue) => requests.map(({ claim }) => claim)
-  /** So many small requests come first. */
-  const crowd = prng.pick([2, 11, 15, 19])
 
   const compare = Effect.gen(function* () {
     yield* Effect.sleep(40)
@@ -146,18 +148,21 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) 
     yield* compare
   })
   const changeMode = Effect.gen(function* () {
-    const holder = prng.pick(queue.filter(({ change }) => change !== undefined))
-    // A later request that waits is no obstacle to an upgrade.
-    const others = queue.filter((each, i) => each !== holder && (i < queue.indexOf(holder) || each.change !== undefined))
-    const claim = kind.changed(holder.claim, claimsOf(others))
-    if (claim === undefined) return
+    const changes = queue.flatMap((holder, at) => {
+      // A later request that waits is no obstacle to an upgrade.
+      const others = queue.filter((each, i) => i < at || (i > at && each.change !== undefined))
+      const claim = holder.change && kind.changed(holder.claim, claimsOf(others))
+      return claim === undefined ? [] : [{ claim, holder, others }]
+    })
+    if (changes.length === 0) return
+    const { claim, holder, others } = prng.pick(changes)
     situations.note("a holder changes its mode ahead of a waiter", others.length < queue.length - 1)
     yield* processes[callers.get(holder)!.process]!.run(holder.change!(claim))
     holder.claim = claim
     yield* compare
   })
   // If the first request and a late waiter stay longest, that waiter outlasts all the tickets that it has read.
-  const keepsEnds = prng.chance(0.7)
+  const keepsEnds = prng.chance(0.8)
   const leave = Effect.gen(function* () {
     const late = queue.find(({ cameAfter, change }) => change === undefined && cameAfter.length >= crowd)
     const inner = queue.filter((each, i) => i > 0 && each !== late)
@@ -174,14 +179,23 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>) 
   yield* Effect.replicateEffect(arrive(0), crowd)
   yield* arrive(1)
   yield* Effect.replicateEffect(arrive(0.4), prng.between(2, 7))
-  while (queue.length > 0) yield* prng.pick([leave, leave, leave, leave, changeMode, arrive(0.3)])
+  while (queue.length > 0) yield* prng.pick([leave, leave, leave, changeMode, changeMode, arrive(0.3)])
 }, Effect.scoped)
+
+const histories = [
+  (prng: Prng) => play(prng, treeLock(prng), prng.between(1, 4)),
+  (prng: Prng) => play(prng, treeLock(prng), prng.between(10, 13)),
+  (prng: Prng) => play(prng, treeLock(prng), prng.between(14, 24)),
+  (prng: Prng) => play(prng, semaphore(prng, [5, 12], 4), prng.between(1, 6)),
+  (prng: Prng) => play(prng, semaphore(prng, [2], 2), prng.between(12, 20)),
+  (prng: Prng) => play(prng, semaphore(prng, [40], 40), prng.between(12, 20)),
+  (prng: Prng) => play(prng, semaphore(prng, [40], 20), prng.between(14, 24))
+]
 
 it("a request holds its lock exactly when those ahead of it allow that", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(20, 2_000); seed++) {
-    const prng = new Prng(seed)
-    const history = seed % 2 === 0 ? play(prng, treeLock(prng)) : play(prng, semaphore(prng))
+  for (let seed = first; seed < first + scale(21, 2_000); seed++) {
+    const history = histories[seed % histories.length]!(new Prng(seed))
     await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(history, "1 minute")).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/queues`, { cause })
     })
