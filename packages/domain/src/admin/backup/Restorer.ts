@@ -1,7 +1,7 @@
 /**
  * Replaces the contents of a store by the records of a backup, for `Backup.restore`. That takes many transactions:
  *
- * 1. It sets the *marker*, a cell that keeps processes away (`restoreMarker.ts`). Each later step checks that no other
+ * 1. It sets the restore marker, which keeps processes away (`restoreMarker.ts`). Each later step checks that no other
  *    restore has replaced the marker.
  * 2. It begins an epoch above that of the store and that of the backup. Running processes then open their collections
  *    again, and find the marker. All later stamps, fencing tokens and versions are higher than those in the backup.
@@ -17,7 +17,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
-import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { claimOf } from "../../core/MoveCells.ts"
@@ -51,8 +51,6 @@ export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key
 /** Returns the key under which step 4 writes a record. For a cleanup action that is its staged key. */
 export const stagedKey = (key: Key): Key => (key.startsWith(prefixes.cleanup) ? restoreMarker + key : key)
 
-const keysBelow = (start: Key): Range => ({ start, end: prefixEnd(start) })
-
 /** Returns the ranges of all keys that begin with none of the prefixes. */
 const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
   const sorted = [...excluded].sort()
@@ -73,7 +71,7 @@ const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(
  * release.
  */
 export const deletedRanges = [
-  keysBelow(prefixes.exists),
+  keysWithin(prefixes.exists),
   staged,
   ...allKeysExcept([restoreMarker, moves, ...auditPrefixes])
 ]
@@ -204,9 +202,9 @@ export class Restorer {
   }
 
   /**
-   * Returns the record that says which store this place holds after the restore. An empty store takes the identity of
-   * the backup's store. A store with data keeps its own identity. For example, a staging store stays the staging store
-   * when it gets a backup of production.
+   * Returns the cell that says which store this place holds after the restore. An empty store takes the identity of the
+   * backup's store. A store with data keeps its own identity. For example, a staging store stays the staging store when
+   * it gets a backup of production.
    */
   private originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
     const value = tx.get(originKey)
@@ -238,7 +236,7 @@ export class Restorer {
   get cleanUp(): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
-      const { end } = keysBelow(prefixes.cleanup)
+      const { end } = keysWithin(prefixes.cleanup)
       for (let start = prefixes.cleanup; ;) {
         const [action] = yield* this.step("cleanup", (tx) => tx.range({ start, end, limit: 1 }))
         if (action === undefined) break

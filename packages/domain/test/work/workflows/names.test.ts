@@ -5,17 +5,17 @@ import { Activity, DurableDeferred } from "effect/workflow"
 import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, law, type Part } from "./laws.ts"
+import { all, aWhile, beside, law, type Code } from "./laws.ts"
 
-const inRace = (wait: Part, i: number) =>
+const inRace = (wait: Code, i: number) =>
   DurableDeferred.raceAll({
-    name: `round ${i}`,
+    name: `iteration ${i}`,
     success: Schema.Any,
     error: Schema.Any,
     effects: [wait, sleep(`limit ${i}`, 60_000)]
   })
 
-const places: Record<string, (wait: Part, i: number) => Part> = {
+const places: Record<string, (wait: Code, i: number) => Code> = {
   "the function": (wait) => wait,
   "a fork": (wait) => Effect.flatMap(Effect.forkChild(wait), Fiber.join),
   "a race": (wait, i) => Effect.raceFirst(wait, sleep(`limit ${i}`, 60_000)),
@@ -32,9 +32,9 @@ for (const [where, place] of Object.entries(places)) {
   for (const suspends of [false, true])
     law(`a loop gets a signal once in ${where}${suspends ? ", also after a replay" : ""}`, function* ({ does, log }) {
       let nameOf = (_: number) => "payment"
-      const round = (i: number) =>
+      const iteration = (i: number) =>
         all(place(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
-      const it = yield* scenario(() => all(round(0), round(1)))
+      const it = yield* scenario(() => all(iteration(0), iteration(1)))
       yield* Effect.all([it.work, it.start, it.send("payment"), aWhile, it.resume, aWhile])
       assert.match((yield* it.job)!.failure!, /received the signal "payment" already.*add the index/)
       nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
@@ -52,8 +52,10 @@ for (const [where, place] of Object.entries(places)) {
 }
 
 law("a loop may wait for one signal until it has come", function* ({ log, note }) {
-  const round = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
-  const it = yield* scenario(() => all(...[0, 1].map((i) => Effect.tap(round(i), (end) => step(`${i}`, note(end))))))
+  const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
+  const it = yield* scenario(() =>
+    all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
+  )
   yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), it.result])
   assert.deepStrictEqual(log, ["day", "cancel"])
 })
@@ -72,18 +74,18 @@ for (const [seconds, expected] of [
   })
 
 interface Rewrite {
-  readonly refused: Part
+  readonly refused: Code
   readonly advice: string
-  readonly mended: Part
+  readonly mended: Code
   /** The work of both versions together. */
   readonly work: ReadonlyArray<string>
 }
 
-const retry = (self: Part) => Activity.retry(self, { times: 3 })
+const retry = (self: Code) => Activity.retry(self, { times: 3 })
 const permit = Coordination.semaphore("permits", { permits: 2 }).take()
 
 /** `work` logs its name, and fails in the first so many attempts. */
-const rewrites: Record<string, (work: (name: string, failures?: number) => Part) => Rewrite> = {
+const rewrites: Record<string, (work: (name: string, failures?: number) => Code) => Rewrite> = {
   "a wait after a released lock": (work) => ({
     refused: step("call", all(Lock.write("/token").withLock(Effect.void), signal("hook"))),
     advice: "Effect.andThen(stepWithLock, wait)",
@@ -97,7 +99,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Part)
     work: ["call", "call"]
   }),
   "a wait for a signal after a race for it": (work) => {
-    const approved = (hook: Part) =>
+    const approved = (hook: Code) =>
       all(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
     return {
       refused: approved(signal("hook")),
@@ -107,7 +109,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Part)
     }
   },
   "one deadline in parallel races": (work) => {
-    const races = (limit: Part) =>
+    const races = (limit: Code) =>
       all(beside(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
     return {
       refused: races(sleep("limit", 10_000)),
