@@ -134,7 +134,12 @@ const faultOf = (mutant: Mutant): ReadonlyArray<string> => {
 }
 
 const { values: args } = parseArgs({
-  options: { only: { type: "string" }, shard: { type: "string" }, list: { type: "boolean" }, check: { type: "boolean" } }
+  options: {
+    only: { type: "string" },
+    shard: { type: "string" },
+    list: { type: "boolean" },
+    check: { type: "boolean" }
+  }
 })
 const all = load()
 const only = args.only?.split(",")

@@ -133,7 +133,8 @@ it("allotments leave the tuples that only share an index entry with their templa
   const Note = Schema.UndefinedOr(Schema.Struct({ text: Schema.String }))
   const notes = StoreTupleSpace.make("notes", { tuple: Schema.Tuple([Note, Schema.Int]) })
   const plain = [undefined, any] as const
-  const add = (i: number) => Effect.andThen(i === 150 ? notes.out([{ text: "" }, -1]) : Effect.void, notes.out([undefined, i]))
+  const add = (i: number) =>
+    Effect.andThen(i === 150 ? notes.out([{ text: "" }, -1]) : Effect.void, notes.out([undefined, i]))
   const consume: Consume = (got) => Effect.map(notes.take(plain), ([, n]) => got.push(n))
   const { allotments } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
   expect(allotments).toBeGreaterThan(20)
@@ -169,7 +170,9 @@ it("a taker whose session ends between its ticket and its take gets no task unde
   const endSession = Effect.fnUntraced(function* ([taker, other]: readonly [Service, Service]) {
     const { id } = yield* Effect.provideService(Sessions.current(Store), Store, taker)
     const inOther = Effect.provideService(Store, other)
-    yield* inOther(Operation.make(Store, "end", (tx) => [existsKey(id), heartbeatKey(id)].forEach((key) => tx.delete(key))))
+    yield* inOther(
+      Operation.make(Store, "end", (tx) => [existsKey(id), heartbeatKey(id)].forEach((key) => tx.delete(key)))
+    )
     const [cleanUp, isLate] = [inOther(Sessions.runCleanup(Store, id)), prng.chance(0.7)]
     situations.note(isLate ? "the cleanup comes later" : "the cleanup comes before the take")
     yield* isLate ? Effect.forkDetach(Effect.delay(cleanUp, prng.between(1, 12))) : cleanUp

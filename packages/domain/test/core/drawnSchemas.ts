@@ -74,7 +74,7 @@ export class SchemaDrawer {
     const schemas = elements.map(({ schema }) => schema)
     const tuple = Schema.Tuple(schemas)
     const isRefused = Schema.makeFilter(() => false)
-    const reversed = SchemaGetter.transform((all: ReadonlyArray<unknown>) => all.toReversed())
+    const reversed = SchemaGetter.transform((all: any) => all.toReversed())
     const others = [
       tuple.check(isRefused),
       Schema.flip(Schema.flip(tuple).check(isRefused)),

@@ -102,7 +102,10 @@ const semaphore = (prng: Prng, allPermits: ReadonlyArray<number>, large: number)
     },
     isGranted: (claim, ahead) => {
       const isGranted = [...ahead, claim].every((each, i) => fits(each, ahead.slice(0, i)))
-      situations.note("a request fits beside more tickets than it first reads", isGranted && ahead.length > firstLimit(claim))
+      situations.note(
+        "a request fits beside more tickets than it first reads",
+        isGranted && ahead.length > firstLimit(claim)
+      )
       return isGranted
     },
     changed: () => undefined,

@@ -34,9 +34,17 @@ it("a changed key wakes exactly those whose ranges contain it", () => {
 })
 
 it("a commit wakes a waiter once, and shows its filter each key that it has read, but only from its own feed", async () => {
-  const situations = new Situations(["a filter gets several keys", "a key is read twice", "another feed", "an old commit"])
+  const situations = new Situations([
+    "a filter gets several keys",
+    "a key is read twice",
+    "another feed",
+    "an old commit"
+  ])
   const prng = new Prng(chooseSeed())
-  const [keys, feeds] = [["a", "b", "c", "d", "e"], [undefined, {}, {}]]
+  const [keys, feeds] = [
+    ["a", "b", "c", "d", "e"],
+    [undefined, {}, {}]
+  ]
   const some = (most: number) => prng.shuffle(keys).slice(0, prng.below(most + 1))
   const waiters = new Waiters()
   const waiting = new Map<Waiter, { readonly id: number; readonly passes: boolean }>()
@@ -79,7 +87,10 @@ it("a commit wakes a waiter once, and shows its filter each key that it has read
       waiting.delete(waiter)
     }
     waiters.notify(id, changed, feed)
-    assert.isFalse(events.some((event) => event.endsWith("wakes")), "A waiter has run on the stack of the commit")
+    assert.isFalse(
+      events.some((event) => event.endsWith("wakes")),
+      "A waiter has run on the stack of the commit"
+    )
     await Promise.resolve()
     assert.sameMembers(events.splice(0), expected, `WEFT_SEED=${prng.seed}, commit ${id}`)
 

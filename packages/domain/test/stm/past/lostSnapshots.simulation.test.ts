@@ -44,7 +44,8 @@ const noteChange = (before: ReadReply, after: ReadReply, key: string): void => {
   const [was, is] = [valuesOf(before), valuesOf(after)]
   const changed = [...was.ranges.keys()].filter((i) => !isDeepStrictEqual(was.ranges[i], is.ranges[i]))
   const hasSameKeys = isDeepStrictEqual(was.keys, is.keys)
-  if (changed.length === 0) situations.note(hasSameKeys ? "nothing that was read has changed" : "only a key has changed")
+  if (changed.length === 0)
+    situations.note(hasSameKeys ? "nothing that was read has changed" : "only a key has changed")
   if (changed.length !== 1 || !hasSameKeys) return
   const [old, now] = [before.ranges[changed[0]!]!, after.ranges[changed[0]!]!]
   const hasGrown = old.length > 0 && now.length > old.length
@@ -52,7 +53,10 @@ const noteChange = (before: ReadReply, after: ReadReply, key: string): void => {
   situations.note("a range has a new first entry", hasGrown && old.every((entry) => entry.key > key))
   situations.note("an empty range has an entry", old.length === 0)
   situations.note("a range has lost an entry", now.length < old.length)
-  situations.note("a range has another value", [old, now].every((all) => all.some((entry) => entry.key === key)))
+  situations.note(
+    "a range has another value",
+    [old, now].every((all) => all.some((entry) => entry.key === key))
+  )
 }
 
 const play = Effect.fnUntraced(function* (prng: Prng) {
@@ -72,7 +76,9 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
     Effect.flatMap(server.read(request), (reply) => {
       if (cellsIn(reply) <= maxCells) return Effect.succeed(reply)
       const isOneRead = request.keys.length + request.ranges.length === 1
-      situations.note(isOneRead ? "a range has become too large for one request" : "the check is too large for one request")
+      situations.note(
+        isOneRead ? "a range has become too large for one request" : "the check is too large for one request"
+      )
       return Effect.fail(tooLarge)
     })
   const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
@@ -97,9 +103,9 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
     }))
     // Only a slow reader of many keys holds its version.
     yield* raw.run((tx) => {
- tx.prefetch(quietKeys, [])
- for (const key of quietKeys) tx.get(key)
-})
+      tx.prefetch(quietKeys, [])
+      for (const key of quietKeys) tx.get(key)
+    })
     if (attempts === 1) yield* Effect.delay(changeAndForget, 60)
     yield* raw.get(busyKey)
     results.push(found)
