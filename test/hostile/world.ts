@@ -27,7 +27,6 @@ const membersOf = (prefix: string) => {
     ref: D.DRef.make(`${prefix} ref`, { value, initial: "" }),
     counter: D.DCounter.make(`${prefix} counter`),
     counters: D.DCounter.byKey(`${prefix} counters`, { key: Schema.String }),
-    struct: D.DStruct.make(`${prefix} struct`, { fields: { field: value }, initial: { field: "" } }),
     list: D.DList.make(`${prefix} list`, { value }),
     jobs: D.DJobs.make(`${prefix} jobs`, { value }),
     topic: D.DTopic.make(`${prefix} topic`, { value, timeToLive: "1 day" }),
@@ -60,7 +59,7 @@ export const makeWorld = () => {
       Object.entries(members).map(([kind, member]) => [`${set} ${kind}`, member])
     )
   )
-  // The run calls the members by their Schemas, so it needs no type for the record.
+  // The run calls the members by their Schemas, so it needs no type for the API.
   return { ...sets, served: { ...served, ...shared } as unknown as { readonly map: Members["map"] } }
 }
 
@@ -75,7 +74,6 @@ export const fill = (members: Members) =>
     members.ref.set(canary),
     members.counter.increment,
     members.counters.add(canary, 1),
-    members.struct.setField("field", canary),
     members.list.append(canary),
     members.jobs.add(canary),
     members.jobs.add(canary, { id: "a" }),

@@ -38,7 +38,7 @@ export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown
  * stay bytes. This is a function, so that a bundler can leave the codec of keys out of a page that uses no ranges.
  *
  * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON: an
- * array, or an object that marks the member of a union. No encoded key begins with `[` or `{`.
+ * array, or an object with a type tag. No encoded key begins with `[` or `{`.
  */
 const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
   const asJson = () => Schema.fromJsonString(JsonCodec.of(firstPartsOf(key.ast) ?? Schema.Never))
@@ -146,17 +146,6 @@ export const followedIndexOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Snap
       Schema.TaggedStruct("Unreadable", { ...base, ...unreadableOf(key), isPresent: Schema.Boolean })
     ])
   )
-}
-
-/** Converts the values of a change. */
-export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value: V) => W): Change<K, W> => {
-  const change: Change<K, any> = given
-  if (change._tag === "Gap") return change
-  return {
-    ...change,
-    ...("value" in change ? { value: convert(change.key, change.value) } : {}),
-    ...("oldValue" in change ? { oldValue: convert(change.key, change.oldValue) } : {})
-  }
 }
 
 /** The id of the commit that made a change. */

@@ -10,20 +10,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
 import { expect, it } from "vitest"
-import {
-  DBytes,
-  DCounter,
-  DDoc,
-  DJobs,
-  DList,
-  DMap,
-  DPriorityQueue,
-  DRef,
-  DSet,
-  DStruct,
-  DTopic,
-  Store
-} from "@weft/domain"
+import { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DRef, DSet, DTopic, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
@@ -104,18 +91,6 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["getAndUpdate", next],
       ["modify", (n: number) => ["result", n + 1]],
       ["compareAndSet", "empty", 2]
-    ]
-  },
-  DStruct: {
-    make: () =>
-      DStruct.make("it", { fields: { a: value, b: Schema.UndefinedOr(Schema.String) }, initial: { a: 0, b: "b" } }),
-    prepare: [["reset"]],
-    content: ["get"],
-    calls: [
-      ["getField", "a"],
-      ["setField", "a", 1],
-      ["patch", { a: 1, b: "c" }],
-      ["modifyField", "a", next]
     ]
   },
   DDoc: {
@@ -256,21 +231,21 @@ const observe = Effect.fnUntraced(function* (handle: object, { content, prepare 
 it.each(Object.entries(kinds))("%s", (_, kind) =>
   Effect.gen(function* () {
     // The types of one kind stand for all.
-    const record = { it: kind.make() as DRef.DRef<number> }
+    const api = { it: kind.make() as DRef.DRef<number> }
     const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
     const port = yield* Effect.provideContext(
-      serve(Collections.rpcs(record), Collections.layerHandlers(record, patient)),
+      serve(Collections.rpcs(api), Collections.layerHandlers(api, patient)),
       ofServer
     )
     const connection = yield* TestClock.withLive(
-      Layer.build(Collections.layerRemote(record).pipe(Layer.provide(protocol(port))))
+      Layer.build(Collections.layerRemote(api).pipe(Layer.provide(protocol(port))))
     )
     const differences: Array<string> = []
     for (const [method, ...valid] of kind.calls) {
       for (const args of [valid, ...(spoilt(valid) as ReadonlyArray<typeof valid>)]) {
         const call: Call = [method, ...args]
-        const local = yield* observe(record.it, kind, call)
-        const remote = yield* Effect.provideContext(observe(Collections.remote(record).it, kind, call), connection)
+        const local = yield* observe(api.it, kind, call)
+        const remote = yield* Effect.provideContext(observe(Collections.remote(api).it, kind, call), connection)
         if (local !== remote)
           differences.push(
             `${inspect(call, { depth: 4, breakLength: Infinity, compact: true })}\n  local:  ${local}\n  remote: ${remote}`

@@ -8,7 +8,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import { type Key, successor } from "../../core/keys/Key.ts"
+import { type Key, onlyKey } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
@@ -16,34 +16,22 @@ import { toCounter } from "../../core/values/Value.ts"
 import { estimateAge, estimateCounts } from "../../work/jobs/inbox/estimate.ts"
 import { JobCells } from "../../work/jobs/stored/JobCells.ts"
 import { keysAfter } from "../../work/jobs/stored/JobKeys.ts"
-import type { JobRecord } from "../../work/jobs/stored/JobValue.ts"
+import type { JobMetadata } from "../../work/jobs/stored/JobValue.ts"
 import { controlsKey, controlsOf } from "../../work/jobs/stored/limits/controls.ts"
 import { OutboxCells, type SentJob } from "../../work/jobs/stored/OutboxCells.ts"
 import type { StoredFailure } from "../../work/jobs/stored/outputs/FailureLog.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 
-export interface Failing {
-  /** The delayed jobs that have failed. */
-  readonly count: number
-  /** The one that has failed most often. `failures` includes those before a `retry`. */
-  readonly worst: { readonly id: string; readonly failures: number } | undefined
-}
-
 /**
- * Counts the failing jobs, by reading two cells. Workers change these cells all the time, so they are only peeked at:
- * they stay out of the read set, and cause no conflict.
+ * Counts the failing jobs. Workers change the counter all the time, so it is only peeked at: it stays out of the read
+ * set, and causes no conflict.
  */
-export const failing = (queue: string): Effect.Effect<Failing, StoreError, Store> =>
+export const failing = (queue: string): Effect.Effect<number, StoreError, Store> =>
   Operation.make(Store, "inspect.failing", (tx) => {
-    const cells = new JobCells(queue)
-    const counter = { start: cells.failingCounter, end: successor(cells.failingCounter) }
-    const last = { ...keysAfter(cells.failing), limit: 1, reverse: true }
-    tx.prefetch([], [counter, last])
-    const [[count], [worst]] = [tx.peek(counter), tx.peek(last)]
-    if (count === undefined || worst === undefined) return { count: 0, worst: undefined }
-    const [failures, id] = decode(worst.key.slice(cells.failing.length))
-    return { count: toCounter(count.value) ?? 0, worst: { id: String(id), failures: Number(failures) } }
+    const { failingCounter } = new JobCells(queue)
+    const [counter] = tx.peek(onlyKey(failingCounter))
+    return counter === undefined ? 0 : (toCounter(counter.value) ?? 0)
   })
 
 /** Returns a page of the failing jobs, those with most failures first. `after` is the last one of the page before. */
@@ -69,7 +57,7 @@ export const summary = (queue: string) => {
       counts: Operation.make(Store, "inspect.counts", (tx) => estimateCounts(tx, cells)),
       oldestAgeMillis: Operation.make(Store, "inspect.oldestAge", (tx) => estimateAge(tx, cells)),
       controls: Operation.make(Store, "inspect.controls", (tx) => controlsOf(tx, controlsKey(queue))),
-      failing: Effect.map(failing(queue), ({ count }) => count)
+      failing: failing(queue)
     },
     { concurrency: 4 }
   )
@@ -77,7 +65,7 @@ export const summary = (queue: string) => {
 
 export interface Job {
   readonly id: string
-  readonly record: JobRecord
+  readonly metadata: JobMetadata
 }
 
 /** The jobs in which `weft problems` looks for problems. Only `active` is complete. */
@@ -98,11 +86,8 @@ export interface Sample {
   readonly sent: ReadonlyArray<SentJob>
 }
 
-/**
- * The most jobs of each list in a sample, and the most *slots* that it reads. A slot is a cell that a group has for
- * each job that it lets run.
- */
-const sampled = { jobs: 50, slots: 2_048 }
+/** The most jobs of each list in a sample, and the most permits of groups that it reads. */
+const sampled = { jobs: 50, permits: 2_048 }
 
 /**
  * Returns a sample of a queue's jobs. Costs one round trip, and two more for a queue with schedules or failing jobs.
@@ -121,7 +106,7 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       dead: last(cells.lists.dead),
       failing: last(cells.failing),
       schedules: first(cells.schedules),
-      slots: first(cells.groups.slots, sampled.slots),
+      permits: first(cells.groups.permits, sampled.permits),
       sent: outbox.first()
     }
     tx.prefetch([], Object.values(ranges))
@@ -137,8 +122,8 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
       missing.map((id) => [cells, id])
     )
     const byId = (id: string) => delayed.get(id) ?? cells.getJob(tx, id, false) ?? []
-    const slots = tx.peek(ranges.slots).map((item) => cells.groups.slotAt(item))
-    const paused = slots.filter(({ heldSince, place }) => heldSince !== undefined && place[0] === "blocked")
+    const permits = tx.peek(ranges.permits).map((item) => cells.groups.permitAt(item))
+    const paused = permits.filter(({ heldSince, place }) => heldSince !== undefined && place[0] === "blocked")
     return {
       active: jobsIn(ranges.active),
       next: jobsIn(ranges.waiting)[0],
@@ -152,9 +137,9 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
   })
 
 /** Returns the name of the process in which a job has last failed. */
-export const failedIn = (queue: string, { id, record }: Job): Effect.Effect<string | undefined, StoreError, Store> =>
+export const failedIn = (queue: string, { id, metadata }: Job): Effect.Effect<string | undefined, StoreError, Store> =>
   Operation.make(Store, "inspect.failure", (tx) => {
-    const cell = tx.get(new JobCells(queue).failures.keyOf(id, record.logged ?? 0))
+    const cell = tx.get(new JobCells(queue).failures.keyOf(id, metadata.logged ?? 0))
     // The cast is right, because only `FailureLog` writes these cells.
     return cell && (jsonOf(cell) as StoredFailure).worker
   })

@@ -2,9 +2,9 @@
 import type { Entry, Range, ReadReply, Write } from "../../../src/core/commits/Commit.ts"
 import type { Reads } from "../../../src/core/commits/Reads.ts"
 import type { Version } from "../../../src/core/commits/Version.ts"
+import type { KeySpan } from "../../../src/core/keys/Key.ts"
 import { Machine } from "../../../src/core/machine/Machine.ts"
 import { Value } from "../../../src/core/values/Value.ts"
-import type { KeySpan } from "../../../src/stm/store/scan.ts"
 import type { Prng } from "../../../testing/Prng.ts"
 import { number } from "../support.ts"
 
@@ -58,6 +58,12 @@ export class ModelStore {
     const keys = new Set(Array.from({ length: count }, () => drawKey(prng, prng.pick(spans))))
     const value = number(this.sequence + 1)
     this.commit([...keys].map((key) => (prng.chance(0.7) ? { _tag: "Set", key, value } : { _tag: "Delete", key })))
+    this.noteState()
+  }
+
+  /** Sets or deletes one key. */
+  write(key: string, _tag: "Set" | "Delete"): void {
+    this.commit([_tag === "Set" ? { _tag, key, value: number(this.sequence + 1) } : { _tag, key }])
     this.noteState()
   }
 

@@ -18,7 +18,7 @@ type Queue = Pick<Collection<unknown>, "name" | "store">
 export const countRun =
   ({ name, store }: Queue): OnEnd =>
   (context, run, millis, cause) => {
-    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.part("queue", name, run.name)
+    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.breakdown("queue", name, run.name)
     tally?.call(cause)
     tally?.waited(run.waitedMillis)
     tally?.time(millis)
@@ -32,7 +32,7 @@ export const countRunOfClient = (
   exit: Exit.Exit<unknown, unknown>
 ): void => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.record))) return
+  if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.metadata))) return
   const millis = tx.nowMillis() - job.started
   tx.onCommit({
     effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, observedOf(job), millis, cause))
