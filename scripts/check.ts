@@ -22,7 +22,7 @@ const checks: ReadonlyArray<Check> = [
   { name: "consumer", hint: "a program that uses the packages and emits declarations" },
   { name: "lint", hint: "oxlint, with the import rules and the purity of core/; npm run fix corrects some" },
   { name: "format", hint: "oxfmt; npm run fix corrects all" },
-  { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
+  { name: "conventions", hint: "paths of one machine, casts without a reason, terms defined twice, stale names" },
   { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
   { name: "mutants", hint: "each mutant of test/mutants still finds its code and its test" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" }

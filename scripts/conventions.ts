@@ -1,5 +1,7 @@
 /** `npm run check:conventions`: checks the few rules that oxlint has no rule for. Prints one line per violation. */
 import { incompleteDocstrings } from "./docs/docstrings.ts"
+import { unknownNames } from "./docs/names.ts"
+import { repeatedTerms } from "./docs/terms.ts"
 import { type Source, sources } from "./files.ts"
 
 interface Rule {
@@ -162,7 +164,13 @@ export const unlistedFindings = (all: ReadonlyArray<Source>): ReadonlyArray<stri
 
 if (import.meta.main) {
   const all = sources()
-  const found = [...all.flatMap(violations), ...all.flatMap(incompleteDocstrings), ...unlistedFindings(all)]
+  const found = [
+    ...all.flatMap(violations),
+    ...all.flatMap(incompleteDocstrings),
+    ...unlistedFindings(all),
+    ...repeatedTerms(all),
+    ...unknownNames(all)
+  ]
   console.log([...found, `${found.length} violations of the conventions`].join("\n"))
   process.exitCode = found.length === 0 ? 0 : 1
 }

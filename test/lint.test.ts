@@ -6,6 +6,8 @@ import { dirname, join } from "node:path"
 import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { unlistedFindings, violations } from "../scripts/conventions.ts"
 import { incompleteDocstrings } from "../scripts/docs/docstrings.ts"
+import { unknownNames } from "../scripts/docs/names.ts"
+import { repeatedTerms } from "../scripts/docs/terms.ts"
 import { root } from "../scripts/files.ts"
 
 /** A path under `packages`, in which `*` makes the name unique, and the text of that file. */
@@ -242,4 +244,41 @@ it("the index of findings has a row for each script", () => {
     "findings/README.md has no row for findings/c.sh",
     "findings/README.md lists findings/b.sh, which does not exist"
   ])
+})
+
+describe("terms", () => {
+  // The stars are added here, so that this file defines nothing.
+  const files = (...all: ReadonlyArray<string>) =>
+    all.map((text, i) => ({ path: `${i}.ts`, text: text.replaceAll("_", "*") }))
+
+  it("refuses a term that two files define, in any form", () => {
+    const forms = ["// The _Wait Lists_ are long.", "/__\n _ A _wait\n _ list_ is long.\n _/", "f() // a _wait list_"]
+    for (const form of forms) assert.lengthOf(repeatedTerms(files("/__ A _wait list_. _/", form), []), 1, form)
+  })
+
+  it("accepts a term of one file, and stars that are no italics", () => {
+    const others = ["const c = a _b_ 2", "// `a_b_c`", "// a _ b _ c", "// __b__"]
+    assert.isEmpty(repeatedTerms(files("// A _b_ is one _b_.", ...others), []))
+  })
+
+  it("refuses even one definition of an overused word", () => {
+    for (const word of ["mark", "Slots", "record", "round", "log part"])
+      assert.lengthOf(
+        repeatedTerms(files(`// The _${word}_`), [word]).filter((line) => /meanings/.test(line)),
+        1,
+        word
+      )
+  })
+
+  it("accepts the terms of its list while two files define them", () => {
+    assert.isEmpty(repeatedTerms(files("// A _b_", "// A _b_"), ["b"]))
+    assert.lengthOf(repeatedTerms(files("// A _b_"), ["b"]), 1)
+  })
+})
+
+it("the internals and the comments name only what the repository has", () => {
+  const code = { path: "packages/a/src/b/Here.ts", text: "// `b/Here.ts`, `Gone.ts`\nexport const isHere = 1" }
+  const page = { path: "docs/internals/A.md", text: "`Here.isHere()`, `src/b/`\n`isGone`, `c/Here.ts`, `gone/`" }
+  const names = unknownNames([code, page]).map((line) => line.split("`")[1])
+  assert.deepEqual(names, ["Gone.ts", "isGone", "c/Here.ts", "gone/"])
 })

@@ -1,4 +1,4 @@
-/** Checks every state of small models of tuple spaces (`testing/TupleModels.ts`). `npm run model` has larger ones. */
+/** Checks every state of small models of tuple spaces (`support/TupleModels.ts`). `npm run model` has larger ones. */
 import { check, render } from "@weft/domain/test/internal/ModelChecker"
 import { assert, describe, it } from "vitest"
 import * as TupleModels from "./support/TupleModels.ts"

@@ -1,4 +1,4 @@
-/** The edges of serializable expiry, in simulated time. `testing/collections/expiryLaws.ts` has the law itself. */
+/** The edges of serializable expiry, in simulated time. `support/collections/expiryLaws.ts` has the law itself. */
 import { Array, Duration, Effect, Fiber, Option, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"

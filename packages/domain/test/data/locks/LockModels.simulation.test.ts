@@ -1,4 +1,4 @@
-/** Checks every state of small models of tree locks (`testing/LockModels.ts`). `npm run model` has larger ones. */
+/** Checks every state of small models of tree locks (`support/LockModels.ts`). `npm run model` has larger ones. */
 import { assert, describe, it } from "vitest"
 import * as LockModels from "../../support/LockModels.ts"
 import * as ModelChecker from "../../support/internal/ModelChecker.ts"

@@ -1,5 +1,5 @@
 /**
- * The lock model uses the operations of the program, but has their order written again (`testing/lockModel/client.ts`).
+ * The lock model uses the operations of the program, but has their order written again (`support/lockModel/client.ts`).
  * A client of the model and the program do the same work here, and must make the same commits.
  */
 import * as Effect from "effect/Effect"

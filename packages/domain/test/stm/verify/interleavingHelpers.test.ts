@@ -1,4 +1,4 @@
-/** The helpers `testing/internal/Interleavings.ts` and `testing/Sim.ts` themselves. */
+/** The helpers `support/internal/Interleavings.ts` and `testing/Sim.ts` themselves. */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
 import * as Interleavings from "../../support/internal/Interleavings.ts"
