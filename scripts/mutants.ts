@@ -1,6 +1,6 @@
 /**
  * Reads the tables of mutants in `test/mutants`, and finds the code and the tests that they name. A table names files without
- * their folders, so it stays valid when they move. CONTRIBUTING.md describes the fields.
+ * their folders, so it stays valid when they move. docs/internals/TESTS.md describes the fields.
  */
 import * as Fs from "node:fs"
 import * as Path from "node:path"

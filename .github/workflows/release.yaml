@@ -1,4 +1,4 @@
-# Publishes the packages to npm, with provenance. CONTRIBUTING.md has the steps of a release.
+# Publishes the packages to npm, with provenance. docs/internals/RELEASES.md has the steps of a release.
 # npm trusts this workflow by the name of its file, so don't rename it.
 name: Release
 
