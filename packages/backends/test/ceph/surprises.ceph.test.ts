@@ -1,6 +1,6 @@
 /**
  * What Ceph does that the obvious design does not expect, each on a real cluster: first that it really does it, then that the
- * store keeps its promises. docs/internals/CEPH.md has them as a table.
+ * store keeps its promises.
  */
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"

@@ -1,6 +1,6 @@
 /**
  * What Redis does that the obvious design does not expect, each on a real server: first that the server really does it, then
- * that the store keeps its promises all the same. docs/internals/REDIS.md has them as a table.
+ * that the store keeps its promises all the same.
  */
 import { createClient } from "redis"
 import { assert, it } from "@effect/vitest"

@@ -1,6 +1,6 @@
 /**
  * The life of a cluster, as the tests of PySyncObj have it: nodes on TCP with logs on disk, which stop, start again, join
- * and get new programs. `docs/internals/RAFT.md` lists those tests, and where each has its equal.
+ * and get new programs.
  *
  * The short form uses states of some megabytes, `WEFT_SCALE=full` 50 MB and commands of 20 MB.
  */
