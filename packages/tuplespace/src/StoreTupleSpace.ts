@@ -4,7 +4,7 @@
  *
  * Each operation is a transaction. Within a transaction, `out`, `takeIfPresent`, `readIfPresent`, `takeAll`, `readAll`,
  * `count`, `collect` and `copyCollect` take part in it, and `take` and `read` wait as `Tx.retry` does.
- * docs/internals/TUPLES.md has the guarantees, the algorithm and the costs.
+ * docs/internals/TUPLES.md has the guarantees and the algorithm.
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"

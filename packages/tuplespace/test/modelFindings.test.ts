@@ -1,6 +1,6 @@
 /**
  * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.simulation.test.ts`) don't cover
- * them. docs/internals/TUPLES.md explains them by number.
+ * them.
  */
 import { Operation, type TxView } from "@weft/domain/extension"
 import { sessionOps } from "@weft/domain/internal"

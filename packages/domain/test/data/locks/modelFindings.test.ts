@@ -1,6 +1,5 @@
 /**
  * Flaws of lock designs that model checking found, as far as the models (`LockModels.simulation.test.ts`) don't cover them.
- * docs/internals/LOCKS.md explains them by number.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"

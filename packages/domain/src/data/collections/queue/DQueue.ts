@@ -16,7 +16,7 @@
  * handlers must be idempotent. For exactly once, use a plain `take` and do the work in the same transaction.
  *
  * An item that this process cannot read, for example because a newer version wrote it, is never skipped. A plain take
- * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` count it as a failed delivery, and go on.
+ * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` leave it to others, and go on.
  */
 import type * as Schema from "effect/Schema"
 import type { Hint } from "../../../backend/input/hints.ts"
