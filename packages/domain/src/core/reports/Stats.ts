@@ -1,6 +1,6 @@
 /**
  * Defines the stats that each process reports of its work, how they are added up, and how they are stored in a bounded
- * size. `observe/` collects them, and `ReportCells.ts` has their keys. Pure.
+ * size. `stm/reports/` collects them, and `ReportCells.ts` has their keys. Pure.
  */
 import type { Key } from "../keys/Key.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
