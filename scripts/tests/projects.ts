@@ -27,19 +27,13 @@ const slowProjectsOfCi = ["long", "integration", "simulation"]
 const slow = slowProjects.map((name) => ({
   name,
   include: name === "long" ? [...longFiles] : filesEndingIn(`.${name}.test.ts`),
-  // Other projects measure the memory of forked processes, which would inherit the flags.
+  // Other projects measure memory as V8's defaults manage it.
   execArgv: slowProjectsOfCi.includes(name) ? execArgv : [],
   testTimeout
 }))
 
 export const projects = [
-  {
-    name: "quick",
-    include: filesEndingIn(".test.ts"),
-    exclude: slow.flatMap(({ include }) => include),
-    env: onlyNode,
-    execArgv
-  },
+  { name: "quick", include: filesEndingIn(".test.ts"), exclude: slow.flatMap(({ include }) => include), env: onlyNode },
   ...slow
 ]
 
