@@ -62,11 +62,12 @@ export const open = <const K extends Kind>(
       kinds.some((kind) => kind === entry.kind)
     const found = Option.getOrUndefined(yield* Catalog.get(name))
     if (found !== undefined && isOf(found)) return yield* asShown(found)
-    const names = (yield* readable).filter(isOf).map((entry) => entry.name)
+    // Nobody should be advised to write to a server's own collections, such as the outcomes of its calls.
+    const names = (yield* readable).filter(isOf).flatMap((entry) => (entry.name.startsWith("weft.") ? [] : entry.name))
     const reader = found && readerOf(found)
     const named = names.slice(0, maxNamed).join(", ")
     const others = names.length > maxNamed ? `${named}, or another that \`weft list\` shows` : named
-    const other = names.length === 0 ? `The store has no ${kinds.join(" or ")}` : `Use one of ${others}`
+    const other = names.length === 0 ? `The store has no ${kinds.join(" or ")} of yours` : `Use one of ${others}`
     const what =
       found === undefined
         ? "is not in this store"

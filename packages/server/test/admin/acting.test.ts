@@ -1,7 +1,7 @@
 /** The page and the command line find jobs and change them, free locks, and read every kind of collection. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Fiber, Latch, Layer, Logger, Schedule, Schema } from "effect"
-import { Backend, DBytes, DCounter, DDoc, DJobs, DList, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
+import { Backend, DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { withLongLease } from "@weft/domain/test/patience"
@@ -155,6 +155,8 @@ it.live("the page and the command line read every kind of collection", () =>
     for (const [line, printed] of Object.entries(expected)) assert.strictEqual(yield* weft(...line.split(" ")), printed)
     assert.match(yield* weft("get", "tags", "c"), /^2 /)
     assert.include(yield* weft("get", "inbox"), "`weft queue list` reads this one")
+    yield* DMap.make("weft.own", { key: Schema.String, value: Schema.Int }).set("a", 1)
+    assert.include(yield* weft("set", "doc", "dark", "true"), '"doc" is a DDoc. The store has no DMap of yours.')
     const { rows } = yield* admin["Admin.rows"]({ collection: "visits", section: "value" })
     assert.deepStrictEqual(rows[0]!.fields, { value: 42 })
   }).pipe(Effect.scoped, Effect.provide(served()))

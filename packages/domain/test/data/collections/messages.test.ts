@@ -25,6 +25,18 @@ it("plain fields in the place of a Schema are refused without the compiler, too"
     expect(make).toThrow(`${option} must be a Schema. Wrap fields in Schema.Struct`)
 })
 
+class Range extends Schema.Class<Range>("Range")({ min: Schema.Int }) {}
+
+it.each<[string, Schema.Codec<{ readonly min?: number }>, { readonly min: number }]>([
+  ["a class", Range, new Range({ min: 1 })],
+  ["a checked struct", Schema.Struct({ min: Schema.Int }).check(Schema.makeFilter(({ min }) => min > 0)), { min: 1 }],
+  ["a record with checked keys", Schema.Record(Schema.NonEmptyString, Schema.Int), { min: 1 }]
+])("a DDoc says why it does not divide %s, and what to use instead", (_, value, initial) => {
+  expect(() => DDoc.make("d", { value, initial })).toThrow(/"d" can only be stored whole.* Use DRef.make$/)
+  const doc = DDoc.make("d", { value: Schema.Struct({ range: value }), initial: { range: initial } })
+  expect(() => doc.at("range").at("min")).toThrow(/range.* can only be stored whole.* `update` instead of at\("min"\)$/)
+})
+
 it.effect.each([3_000, 5_000])(
   "a string of %i bytes in an index names the index, and the limit of this store",
   (bytes) =>

@@ -63,7 +63,7 @@ export const get = Command.make(
     if (entry.kind === "DBytes") return yield* printBytes(json, yield* entry.handle.read())
     yield* printValue(json, entry.toJson(yield* wholeValue(entry)))
   }, inStore)
-).pipe(Command.withDescription("Prints the value of a key, or of a counter, reference, record, document or bytes"))
+).pipe(Command.withDescription("Prints the value of a key, or of a counter, reference, document or bytes"))
 
 const keyFlag = (name: string, description: string) =>
   Flag.String(name).pipe(Flag.withMetavar("key"), Flag.withDescription(description), Flag.optional)

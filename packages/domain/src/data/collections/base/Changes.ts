@@ -52,7 +52,10 @@ interface Base<out K> {
   readonly index: number
   /** Id of the commit. */
   readonly origin: CommitId
-  /** Whether this process's store made the commit. */
+  /**
+   * Whether this process's store made the commit. In a typed client, that is the server's store, which also makes the
+   * commits of its other clients.
+   */
   readonly isLocal: boolean
   /**
    * Present if `Migrations.migrate` made the commit. It has only rewritten what was there, so no user has changed it.

@@ -33,7 +33,7 @@ import * as Changes from "../base/Changes.ts"
 import { Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
-import { noSuchDocChild } from "./branches.ts"
+import { noSuchDocChild, storedWhole } from "./branches.ts"
 import { DocMigration } from "./DocMigration.ts"
 import { DocNode } from "./DocNode.ts"
 
@@ -100,14 +100,14 @@ export interface DDoc<in out A, out R = Store> {
 }
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
-  /** Schema of the whole object: a struct or a record. */
+  /** Schema of the whole object: a struct or a record, without checks of its own. For any other, use `DRef`. */
   readonly value: S & SchemaHint
   /** The value of the object before its first write. That write stores it. */
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
   /**
    * Each migration converts the whole object, and the first write stores the result. From then on, a process of the old
-   * release can't read the object or write a part of it. It can only replace the whole object.
+   * release needs a `migrationBack` to read the object or to write a part of it.
    */
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
@@ -126,8 +126,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
     examiner: (tx) => migration.examiner(tx)
   }
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
-  if (node.codec !== undefined)
-    throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
+  if (node.codec !== undefined) throw storedWhole(`The value of ${JSON.stringify(name)}`, "Use DRef.make")
   const { handle, migration } = Impl.whole<S["Type"]>(base, node, initial)
   return withDescription(handle, { kind: "DDoc", base, store, value })
 }

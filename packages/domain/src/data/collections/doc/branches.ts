@@ -27,8 +27,15 @@ export const docChildOf = (ast: SchemaAST.AST, key: string): SchemaAST.AST | und
   return child && unwrapOptional(child.type)
 }
 
+/** The error for a leaf where an inner node is needed. */
+export const storedWhole = (label: string, advice: string): RangeError =>
+  new RangeError(
+    `${label} can only be stored whole. A DDoc divides only a Schema.Struct, or a Schema.Record with Schema.String as its key, and neither if it has a check or a transformation of its own. ${advice}`
+  )
+
 /** The error of `at` for a key that the Schema lacks. `label` names the object that was asked. */
 export const noSuchDocChild = (label: string, ast: SchemaAST.AST, key: string): RangeError => {
-  const known = isBranch(ast) ? ast.propertySignatures.map(({ name }) => name).join(", ") : ""
+  if (!isBranch(ast)) return storedWhole(label, `Use its \`get\` or \`update\` instead of at(${JSON.stringify(key)})`)
+  const known = ast.propertySignatures.map(({ name }) => name).join(", ")
   return new RangeError(`${label} has no part ${JSON.stringify(key)}. It has: ${known}`)
 }
