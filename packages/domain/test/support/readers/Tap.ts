@@ -3,9 +3,23 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../../src/backend/Backend.ts"
+import type { Write } from "../../../src/core/commits/Commit.ts"
+import { Footprint, fromValue } from "../../../src/core/commits/Footprint.ts"
+import { keysWithin } from "../../../src/core/keys/Key.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { shared } from "../../../src/core/SystemKeys.ts"
+import { mapWithIndexBehind } from "./keyedSubjects.ts"
 
 type Service = Backend["Service"]
+
+const indexBehind = Footprint.ofTurn([keysWithin(encodePart(mapWithIndexBehind.name))])
+
+/** An index that is behind catches up in the background. That transaction is a writer, and so may take a turn. */
+const asksForPriority = (write: Write): boolean => {
+  if (write._tag !== "Append" || !write.prefix.startsWith(shared.priority)) return false
+  const { footprint } = fromValue(write.value)!
+  return !(footprint.isTurn && footprint.overlapsFootprint(indexBehind))
+}
 
 export class Tap {
   /** How often the process has asked for priority over other processes. */
@@ -29,9 +43,7 @@ export class Tap {
       ...backend,
       commit: (requests) =>
         Effect.flatMap(pass(this.gates.requests), () => {
-          const writes = requests.flatMap((request) => request.writes)
-          if (writes.some((write) => write._tag === "Append" && write.prefix.startsWith(shared.priority)))
-            this.priorities++
+          if (requests.some(({ writes }) => writes.some(asksForPriority))) this.priorities++
           return Effect.tap(backend.commit(requests), pass(this.gates.replies))
         }),
       changes: (request) =>
