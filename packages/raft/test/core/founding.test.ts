@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../src/core/membership/Configurations.ts"
 import type { Message, RaftOptions } from "../../src/core/Types.ts"
-import { ScenarioNode } from "../../testing/scenario/Node.ts"
+import { ScenarioNode } from "../support/scenario/Node.ts"
 
 /** Nodes with names of one letter. `lists` has the first members of each. */
 const site = (lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" }, options: Partial<RaftOptions> = {}) => {

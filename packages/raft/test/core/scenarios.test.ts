@@ -1,7 +1,7 @@
 /** Compares the output of every scenario in `scenarios/` with its file. `UPDATE=1` rewrites the files. */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"
-import { runScenario } from "../../testing/Scenario.ts"
+import { runScenario } from "../support/Scenario.ts"
 
 const folder = new URL("./scenarios/", import.meta.url)
 const files = readdirSync(folder)

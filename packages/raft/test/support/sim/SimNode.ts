@@ -6,7 +6,7 @@ import type { Applied, ApplyContext, StateMachine } from "../../../src/core/clie
 import type { Configuration, Entry, Message, NodeId, Output, RaftEvent, SnapshotMeta } from "../../../src/core/Types.ts"
 import { defaultLimits } from "../../../src/core/Config.ts"
 import { decodeMessage, encodeMessage } from "../../../src/core/encoding/Codec.ts"
-import { renderMessage, renderOutput, renderView } from "../../../testing/Render.ts"
+import { renderMessage, renderOutput, renderView } from "../Render.ts"
 import { type Driver, startDriver } from "../../../src/Driver.ts"
 import type { ObservedNode } from "../Invariants.ts"
 import { unexpectedDecodeError } from "./roundTrip.ts"

@@ -21,9 +21,9 @@
  * - `scrub a from..to`: a running node finds corruption. `fail a`: a failed sync. `unreachable a b`. `hold-snapshots a`.
  * - `status [a]`, `log [a]`.
  */
-import { encodeNumber } from "../src/core/membership/Configurations.ts"
+import { encodeNumber } from "../../src/core/membership/Configurations.ts"
 import { renderMessage } from "./Render.ts"
-import { defaultLimits, type Limits, type Message, type Proposal, type RaftOptions } from "../src/core/Types.ts"
+import { defaultLimits, type Limits, type Message, type Proposal, type RaftOptions } from "../../src/core/Types.ts"
 import { ScenarioNode } from "./scenario/Node.ts"
 
 const encoder = new TextEncoder()

@@ -1,5 +1,5 @@
 /** Formats messages, outputs and the state of a Raft node as text, one line each. Traces and scenario tests show it. */
-import { decodeConfiguration } from "../src/core/membership/Configurations.ts"
+import { decodeConfiguration } from "../../src/core/membership/Configurations.ts"
 import type {
   Configuration,
   Entry,
@@ -10,7 +10,7 @@ import type {
   RaftView,
   ReadReady,
   Reply
-} from "../src/core/Types.ts"
+} from "../../src/core/Types.ts"
 
 const printable = (bytes: Uint8Array): string => {
   const shown = bytes.subarray(0, 24)

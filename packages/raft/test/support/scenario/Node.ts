@@ -3,7 +3,7 @@
  * does its work in the same order as the real driver, and prints each step. Its state machine is a list of commands,
  * and answers a command with the new length of the list.
  */
-import { Raft } from "../../src/core/Raft.ts"
+import { Raft } from "../../../src/core/Raft.ts"
 import {
   renderEntry,
   renderEvent,
@@ -13,7 +13,7 @@ import {
   renderReply,
   renderView
 } from "../Render.ts"
-import { Replica } from "../../src/core/clients/Replica.ts"
+import { Replica } from "../../../src/core/clients/Replica.ts"
 import {
   defaultLimits,
   emptyRestored,
@@ -29,7 +29,7 @@ import {
   type Restored,
   type SnapshotMeta,
   type StateMachine
-} from "../../src/core/Types.ts"
+} from "../../../src/core/Types.ts"
 
 const text = new TextDecoder()
 const bytes = new TextEncoder()
