@@ -23,12 +23,17 @@ export interface Copy {
 
 const packages = new URL("../../packages/", import.meta.url).href
 
+const isSource = (url: string): boolean => /^\w+\/src\//.test(url.slice(packages.length))
+
 /** Imports a module of a copy. Other imports of this process are not affected. */
 export const loadCopy = async <Module>(copy: Copy, specifier: string): Promise<Module> => {
   const query = `?copy=${copy.name}`
+  let hasBorrowed = false
   const isCopied = (url: string, parent: string): boolean => {
     if (url.includes("/node_modules/")) return copy.withEffect === true && /\/node_modules\/@?effect\//.test(url)
-    return url.startsWith(packages) && !(parent.includes("/testing/") && copy.suitesBorrow?.test(url) === true)
+    const isBorrowed = !isSource(parent) && copy.suitesBorrow?.test(url) === true
+    hasBorrowed ||= isBorrowed
+    return url.startsWith(packages) && !isBorrowed
   }
   const hooks = registerHooks({
     resolve(specifier, context, next) {
@@ -43,7 +48,10 @@ export const loadCopy = async <Module>(copy: Copy, specifier: string): Promise<M
     }
   })
   try {
-    return await import(import.meta.resolve(specifier) + query)
+    const module = await import(import.meta.resolve(specifier) + query)
+    // The suite would pass with a single copy, too.
+    if (copy.suitesBorrow !== undefined && !hasBorrowed) throw new Error(`${specifier} has borrowed no module`)
+    return module
   } finally {
     hooks.deregister()
   }
