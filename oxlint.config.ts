@@ -80,6 +80,11 @@ const inCore = (depth: number): Array<Ban> => [
   onlyPackages(["effect", "@weft/domain/core", "@weft/raft/core"], pure)
 ]
 
+const coreRules = (home: string): Array<OxlintOverride> =>
+  [0, 1, 2].map((depth) =>
+    banImports([`${home}/src/core/${"*/".repeat(depth)}*.ts`], [...inSource(home), ...inCore(depth)])
+  )
+
 const packageRules = (home: string): Array<OxlintOverride> => [
   banImports([`${home}/src/**`, `${home}/examples/**`], inSource(home)),
   banImports(
@@ -87,9 +92,7 @@ const packageRules = (home: string): Array<OxlintOverride> => [
     [dependenciesOf(home, ["node:", "vitest", "@effect/vitest"]), otherPackage, tests]
   ),
   banImports([`${home}/page/**`], [dependenciesOf(home, ["preact", "rolldown", "uplot"]), otherPackage, tests]),
-  ...[0, 1, 2].map((depth) =>
-    banImports([`${home}/src/core/${"*/".repeat(depth)}*.ts`], [...inSource(home), ...inCore(depth)])
-  )
+  ...coreRules(home)
 ]
 
 /** A rule for some files in the `src` of a package. */
@@ -146,7 +149,7 @@ const laterThan = (path: string, allowed?: string): Ban => {
   }
 }
 
-const unlisted: Ban = { regex: "^\\.\\./", message: "Add this folder to `domainOrder` in oxlint.config.ts." }
+const unlisted: Ban = { regex: "^\\.", message: "Add this file or its folder to `domainOrder` in oxlint.config.ts." }
 
 const onlyContract: Ban = {
   regex: `^\\.\\./${noneOf(["../core/", "../backend/"])}`,
@@ -216,7 +219,9 @@ const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
   layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
-  layer("domain", ["{stm,data,work}/**"], unlisted),
+  // The rules after this one lift it for each place that has its order.
+  layer("domain", ["*/**/*.ts"], unlisted),
+  ...coreRules("packages/domain"),
   ...domainOrder.flat().map(domainLayer),
   layer("domain", ["stm/kernel/*"], onlyContract),
   ...participants.map((files) => layer("domain", [files], laterThan(files))),

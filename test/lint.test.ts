@@ -59,6 +59,9 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("domain/src/stm/*.ts", "../data/schema/Codec.ts", "../admin/Catalog.ts"),
     ["domain/src/stm/Tx.ts", `import type { X } from "../data/schema/Codec.ts"`],
     ...imports("domain/src/data/unlisted/*.ts", "../schema/Codec.ts"),
+    ...imports("domain/src/data/*.ts", "./collections/DRef.ts"),
+    ...imports("domain/src/unlisted/*.ts", "../work/jobs/DJobs.ts"),
+    ...imports("domain/src/core/a/b/c/*.ts", "../../../../stm/Tx.ts"),
     ...imports("domain/src/data/collections/*.ts", "../../stm/kernel/Attempt.ts", "../locks/Lock.ts"),
     ...imports("domain/src/data/schema/json/*.ts", "../../collections/DRef.ts", "../../../work/jobs/DJobs.ts"),
     ...imports("domain/src/data/collections/map/*.ts", "../../../work/jobs/DJobs.ts", "../../../admin/Catalog.ts"),
@@ -254,6 +257,11 @@ describe("terms", () => {
   it("refuses a term that two files define, in any form", () => {
     const forms = ["// The _Wait Lists_ are long.", "/__\n _ A _wait\n _ list_ is long.\n _/", "f() // a _wait list_"]
     for (const form of forms) assert.lengthOf(repeatedTerms(files("/__ A _wait list_. _/", form), []), 1, form)
+  })
+
+  it("takes a plural for its singular", () => {
+    for (const [one, many] of Object.entries({ batch: "batches", index: "indexes", cache: "caches", copy: "copies" }))
+      assert.lengthOf(repeatedTerms(files(`// A _${one}_`, `// Two _${many}_`), []), 1, many)
   })
 
   it("accepts a term of one file, and stars that are no italics", () => {

@@ -13,7 +13,7 @@ const italics = /(?<![\w*])\*([a-z](?:[\w' -]*\w)?)\*(?![\w*/])/gi
 
 const proseOf = (comment: string): string => comment.replaceAll(/\n\s*(\*|\/\/) ?/g, " ").replaceAll(/`[^`]*`/g, "")
 
-const singular = (term: string): string => term.replace(/ies$/, "y").replace(/(?<=ss)es$|(?<!s)s$/, "")
+const singular = (term: string): string => term.replace(/ies$/, "y").replace(/(?<=ss|x|sh|[nt]ch)es$|(?<!s)s$/, "")
 
 const termsOf = ({ text }: Source): ReadonlySet<string> => {
   const prose = Array.from(text.matchAll(comment), ([found]) => proseOf(found)).join("\n")

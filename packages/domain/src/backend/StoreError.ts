@@ -105,7 +105,7 @@ export class Denied extends Schema.TaggedError<Denied>()("Denied", {
    * - `Certificate`: one side of a connection to a server does not trust the other's certificate.
    * - `SessionEnded`: the session under which a client has sent the call is over.
    * - `MissingRight`: the caller of a remote handle lacks a right.
-   * - `NotOffered`: the call needs more than the record that its server offers.
+   * - `NotOffered`: the call needs more than the API that its server offers.
    * - `OtherStore`: the address now leads to another store than the one that this process has opened.
    */
   code: Schema.optionalKey(

@@ -284,7 +284,7 @@ class Impl<A> implements DList<A, any> {
   /**
    * If the transaction has read this item from a newer release and seen only a part of it, records its removal.
    * `newerReads` then keeps the transaction from storing the incomplete copy. Items change their positions, so the
-   * record covers all keys of the list.
+   * removal covers all keys of the list.
    */
   #noteRemoval(tx: TxView, key: Key): void {
     if (newerReads.of(tx)?.has(key) === true) newerReads.noteRemovalBelow(tx, this.#base.items)

@@ -362,7 +362,7 @@ class Impl<A> implements DDoc<A, any> {
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
     if (!isStored) {
       for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
-      migration.mark(tx)
+      migration.setMarker(tx)
     }
     if (optional === undefined) return
     const { node: around, prefix: at } = optional
@@ -384,7 +384,7 @@ class Impl<A> implements DDoc<A, any> {
       if (next.length > 0 && (node.isOptional || node.codec === undefined)) this.#noteNewLeaves(tx)
       // Replacing the whole object needs nothing of the stored one. So it works even if this process can't read or
       // migrate that.
-      if (this.path.length === 0) this.#root.migration.mark(tx)
+      if (this.path.length === 0) this.#root.migration.setMarker(tx)
       else this.#prepare(tx, next.length === 0)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
       else if (next.length === 0) tx.delete(prefix)

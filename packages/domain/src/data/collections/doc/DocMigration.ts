@@ -92,7 +92,7 @@ export class DocMigration {
    * Sets the marker to this process's schema, which says that no cell needs a migration. Later operations then need not
    * read all cells.
    */
-  mark(tx: TxView): void {
+  setMarker(tx: TxView): void {
     const marker = tx.get(this.marker)
     const next = this.markerValue(tx)
     if (marker === undefined || schemaNumberOf(marker.bytes) !== schemaNumberOf(next.bytes)) tx.set(this.marker, next)
@@ -142,7 +142,7 @@ export class DocMigration {
   convert(tx: TxView): void {
     const write = this.prepareConversion(tx, false)
     if (write !== undefined) return write()
-    if (this.hasMigrations) this.mark(tx)
+    if (this.hasMigrations) this.setMarker(tx)
   }
 
   /**
@@ -161,7 +161,7 @@ export class DocMigration {
     return () => {
       tx.deleteRange(items, prefixEnd(items))
       for (const [key, value] of cells) tx.set(key, value)
-      this.mark(tx)
+      this.setMarker(tx)
     }
   }
 }

@@ -2,7 +2,7 @@
  * Runs one step of `retryAll`, `cancelAll` or `removeAll`. `bulkSteps.ts` asks for one step after the other, and hands
  * on a cursor.
  *
- * A step first reads a *stretch* of one state's list of jobs: as many entries as fit one read (`findJobs.ts`). A second
+ * A step first reads a stretch of one state's list of jobs: as many entries as fit one read (`findJobs.ts`). A second
  * transaction then reads the jobs that matched by their keys, tests them again, and changes them. That set is fixed,
  * and each job that a worker takes drops out of it. So the conflicts of a step come to an end.
  *

@@ -110,14 +110,14 @@ class TypedOutputs<A> implements Outputs<A> {
     const opened = registration.schemasIn(tx.store)
     const numbers = this.numbers.get(opened) ?? new Map<number, number>()
     if (numbers.has(schema)) return new Value(toBytes(value, numbers.get(schema)!))
-    const record = registration.schemaWithTag(tx, schema)
-    if (record === undefined) {
+    const registered = registration.schemaWithTag(tx, schema)
+    if (registered === undefined) {
       const message = `The value of ${formatEntry(key)} has a Schema that this store does not know. It is unchanged. If its parent was imported, import ${JSON.stringify(registration.name)} from the same store, too`
       throw undecodable(message, { key: format(key) })
     }
     // A schema that this transaction has registered may get another number if the transaction fails.
-    if (tx.versionOf(record.key) > 0) this.numbers.set(opened, numbers.set(schema, record.number))
-    return new Value(toBytes(value, record.number))
+    if (tx.versionOf(registered.key) > 0) this.numbers.set(opened, numbers.set(schema, registered.number))
+    return new Value(toBytes(value, registered.number))
   }
 
   /**
