@@ -188,6 +188,21 @@ it("a copy loses an entry at its expiry time, although its process may not write
     expect(refusals).toBeLessThan(10)
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
+it.each([0, 10, 200])("a slow copy keeps an entry that was renewed in time, behind %i other changes", (count) =>
+  Effect.gen(function* () {
+    yield* map.set(0, 0, { timeToLive: "1 second" })
+    const tags: Array<string> = []
+    const handle = ({ _tag }: Followed<number, number>) =>
+      tags.push(_tag) === 1 ? Effect.sleep("2 seconds") : Effect.void
+    yield* Effect.forkScoped(Stream.runForEach(map.follow(), handle))
+    yield* Effect.sleep(500)
+    for (let key = 1; key <= count; key++) yield* map.set(key, 0)
+    yield* map.set(0, 1, { timeToLive: "1 hour" })
+    yield* Effect.sleep("3 seconds")
+    expect(tags).toEqual(["Snapshot", ...Array<string>(count).fill("Added"), "Updated"])
+  }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), (program) => new Sim().run(program))
+)
+
 it("follow shows an entry again that has become readable", () =>
   Effect.gen(function* () {
     const older = DMap.make("roles", { key: Schema.Int, value: Schema.Literals(["read"]) })

@@ -5,6 +5,8 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
+import { Fences } from "../../../src/stm/run/LockFences.ts"
+import * as Operation from "../../../src/stm/run/Operation.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as LockSuite from "../../support/LockSuite.ts"
 
@@ -24,6 +26,25 @@ for (const isSync of [true, false]) {
     }
   )
 }
+
+describe("a transaction under three locks", () => {
+  it.live.each([0, 1, 2])("commits nothing if only lock %i is lost", (lost) =>
+    Effect.gen(function* () {
+      const loseLock = Effect.flatMap(Fences, (fences) =>
+        Effect.provideService(
+          Operation.make(Store, "lose", (tx) => tx.delete(fences[lost]!.actionKey)),
+          Fences,
+          []
+        )
+      )
+      const work = Effect.uninterruptible(Effect.andThen(loseLock, value.set(5)))
+      const [a, b, c] = [tree.write("/a"), tree.write("/b"), tree.write("/c")]
+      const error = yield* Effect.flip(a.withLock(b.withLock(c.withLock(work))))
+      assert.strictEqual(error.reason._tag, "LockLost")
+      assert.strictEqual(yield* value.get, 0)
+    }).pipe(Effect.provide(Store.layerMemory))
+  )
+})
 
 describe("a transaction under a lock that was released", () => {
   it.live("is a named defect", () =>

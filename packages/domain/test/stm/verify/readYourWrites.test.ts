@@ -68,7 +68,26 @@ const step = (prng: Prng, stamp: number, appended: ReadonlyArray<Key>): Step => 
     const name = counterOf(prng)
     return { text: `counter ${name}`, run: (tx) => tx.counter(name), model: (m) => Number(m.get(name) ?? 0) }
   }
-  return scan(prng)
+  return roll < 0.74 ? takes(prng) : scan(prng)
+}
+
+/** Takes entries from one end, one by one. So each read must pass more of the transaction's own deletions. */
+const takes = (prng: Prng): Step => {
+  const [start, count, reverse] = [prng.pick(prefixes), prng.between(2, 5), prng.chance(0.5)]
+  const end = prefixEnd(start)
+  const run = (tx: TxView) =>
+    Array.from({ length: count }, () => {
+      const keys = tx.range({ start, end, limit: 1, reverse }).map(({ key }) => key)
+      for (const key of keys) tx.delete(key)
+      return keys
+    }).flat()
+  const model = (m: Model) => {
+    const all = sorted(m, start, end).map(([key]) => key)
+    const keys = (reverse ? all.reverse() : all).slice(0, count)
+    for (const key of keys) m.delete(key)
+    return keys
+  }
+  return { text: `take ${count} of ${start} ${reverse ? "reverse" : ""}`, run, model }
 }
 
 const removal = (prng: Prng): Step => {
