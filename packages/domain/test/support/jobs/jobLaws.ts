@@ -1,4 +1,5 @@
 /** Tests for job queues: retries, schedules, limits, and what workers do when they stop. They use a simulated clock. */
+import * as Clock from "effect/Clock"
 import * as Cron from "effect/Cron"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -154,12 +155,15 @@ const limitsOfAllWorkers: Law = {
         jobs.add
       )
     )
-    const starts: Array<number> = []
+    // The limit counts a job between these times. `startedMillis` is that of the take's first attempt.
+    const starts: Array<{ readonly earliest: number; readonly latest: number }> = []
     let active = 0
     let mostActive = 0
     const handler = (_: number, { id }: DJobs.Run) =>
       Effect.gen(function* () {
-        starts.push(Math.floor(Option.getOrThrow(yield* jobs.get(id)).startedMillis!))
+        const latest = yield* Clock.currentTimeMillis
+        const earliest = Math.floor(Option.getOrThrow(yield* jobs.get(id)).startedMillis!)
+        starts.push({ earliest, latest })
         mostActive = Math.max(mostActive, ++active)
         yield* Effect.sleep(100)
         active--
@@ -173,9 +177,10 @@ const limitsOfAllWorkers: Law = {
       )
     )
     ensure(mostActive <= 2, `${mostActive} jobs at once`)
-    starts.sort((a, b) => a - b)
-    const tooSoon = starts.findIndex((start, i) => i >= 3 && start - starts[i - 3]! < 1_000)
-    ensure(tooSoon < 0, `starts: ${starts.join()}`)
+    for (const { earliest: from } of starts) {
+      const inPeriod = starts.filter(({ earliest, latest }) => earliest >= from && latest < from + 1_000)
+      ensure(inPeriod.length <= 3, `starts: ${JSON.stringify(starts)}`)
+    }
     yield* Fiber.interruptAll(workers)
   })
 }

@@ -27,7 +27,7 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const { capabilities, inbox } = engine.backend
   if (inbox === undefined)
     return yield* invalidJobInput(`\`toSql\` needs a store of PostgresBackend, not "${capabilities.name}". Use \`add\``)
-  if (options.children !== undefined || options.onChildFailure !== undefined)
+  if (options.children !== undefined)
     return yield* invalidJobInput(
       `\`toSql\` takes no \`children\`, because a child could be done and gone before its parent arrives in ${JSON.stringify(base.name)}. Add the flow with \`add\`, in a \`PostgresTx\` if it must commit with your SQL`
     )
