@@ -134,7 +134,9 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     await task("finds the hot key, and the transactions that lose on it", async () => {
       await follow("Hot keys")
       await see("Who loses on “stock: tea”")
-      await Promise.all([row(/^sell \d+ \d+ %/).waitFor(), row(/^restock \d+ \d+ %/).waitFor(), see("DCounter")])
+      // After a few losses the processes take turns, so only one of the two may ever lose.
+      const loser = row(/^(sell|restock) \d+ \d+ %/).first()
+      await Promise.all([loser.waitFor(), see("DCounter")])
       await look(tab, "hot-key")
     })
 
