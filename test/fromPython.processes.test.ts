@@ -332,6 +332,32 @@ describe("PySyncObj", () => {
     }
   )
 
+  translates(
+    [
+      "SyncObj(None",
+      "self, state",
+      "has_quorum",
+      "partner_nodes_count",
+      "log_len",
+      "next_node_idx",
+      "self_code_version"
+    ],
+    function* () {
+      const [first, objects] = [alone(), { counter: Counter(0) }]
+      const { node } = yield* Replicated.make({ ...first, objects })
+      const { members: _, ...second } = { ...alone(), id: "o", transport: first.transport }
+      const readOnly = yield* Replicated.make({ ...second, objects, join: ["a"], observer: true })
+      equal(yield* readOnly.objects.counter.inc(), 1)
+      const { configuration, connected, hasQuorum, id, leader, peers, role, ...numbers } = yield* node.status
+      equal([id, role, leader, hasQuorum, connected], ["a", "leader", "a", true, ["o"]])
+      const { learners, voters } = configuration.configuration
+      equal([voters, learners, peers.map((peer) => peer.id)], [["a"], ["o"], ["o"]])
+      const { applied, codeVersion, commit, firstIndex, lastIndex, supports, term, uptimeMillis } = numbers
+      equal([codeVersion, supports], [0, 0])
+      assert.isTrue(firstIndex <= applied && applied <= commit && commit <= lastIndex && term > 0 && uptimeMillis >= 0)
+    }
+  )
+
   translates(["counter.inc(), which"], function* () {
     const { objects } = yield* Replicated.make({ ...alone(), objects: { counter: Counter(0) } })
     // The fiber that calls it ends at once, as the handler of a request does.
