@@ -2,13 +2,13 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { invalidInput } from "../../backend/errors.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
 import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
+import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
 
@@ -319,14 +319,4 @@ export const resumeFailed = Effect.fnUntraced(function* ({ executions, tag }: Fo
 })
 
 /** Deletes an execution that has ended, so that its idempotency key is free. Returns `false` if there is none. */
-export const remove = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
-  const ref: Ref = [tag, id]
-  const reads = [executions.results.get(ref), executions.journal.has([...ref, "start", ""])] as const
-  const [result, exists] = yield* Tx.transact(Effect.all(reads, together))
-  if (Option.isSome(result)) while (yield* Tx.transact(executions.deleteSome([tag, result.value.at, id])));
-  else if (exists)
-    return yield* invalidInput(
-      `Execution ${id} of workflow ${JSON.stringify(tag)} has not ended, so it was not removed. Interrupt it, and wait for its end`
-    )
-  return Option.isSome(result)
-})
+export const remove = ({ executions, tag }: Found, id: string) => removeExecution(executions, [tag, id])

@@ -116,8 +116,11 @@ export const resume = (
  * such a step with its old result. A signal that is sent after the removal goes to the new execution. A caller of
  * `execute` that has not read the result yet dies, or gets the result of the new execution.
  *
- * - Errors: `InvalidInput` if the execution has not ended.
- * - Cost: one commit for each 500 entries of its journal. If it is interrupted between two, call it again.
+ * Its children keep their keys, and the new execution takes them over. A child that has succeeded stays done, unless
+ * its compensation has run. Any other child goes on as after a resume of its parent.
+ *
+ * - Errors: `InvalidInput` if the execution has not ended, or if it is a child and one of its ancestors has not.
+ * - Cost: one commit for each 500 entries of its journal, and for each 200 children. If it is interrupted between two, call it again.
  */
 export const remove = (
   workflow: Workflow.Any,

@@ -182,8 +182,8 @@ export class Executions {
     return Effect.map(this.entry(ref, "parents"), (entry): Parents => entry?.value ?? { all: [] })
   }
 
-  private setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
-    const value: Parents = { all, ...(owner && { owner }) }
+  setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined, orphan?: Parents["orphan"]) {
+    const value: Parents = { all, ...(owner && { owner }), ...(orphan && { orphan }) }
     return Effect.flatMap(now, (at) => this.journal.set([...ref, "parents", ""], { at, value }))
   }
 
@@ -211,34 +211,40 @@ export class Executions {
       const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
       // The cast is right, because each result is an outcome.
       if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
-      if (earlier && !(yield* this.journal.has([...ref, "start", ""]))) {
+      const isWhole = (earlier ?? before.orphan) !== undefined && (yield* this.journal.has([...ref, "start", ""]))
+      if (earlier && !isWhole) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired or was removed, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
-      if (result !== undefined && earlier) yield* this.reopen(ref, payload, result, earlier)
+      if (result !== undefined && isWhole) {
+        const isUndone = earlier ? (earlier.isUndone ?? !isFailure(result)) : before.orphan!.isUndone
+        if (!isUndone && !isFailure(result))
+          return yield* Effect.as(this.setParents(ref, before.all, parent), result.value as Outcome)
+        yield* this.reopen(ref, payload, result, isUndone)
+      }
       // The child has a result and names this parent as its owner, but the parent has never started it. So it was the
-      // child of an earlier execution that had the same key as the parent. It is deleted, and then starts anew.
+      // child of an execution with the parent's key that has expired, or its own deletion has begun. It starts anew.
       else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
       if (yield* this.start(ref, payload)) return yield* Effect.as(this.setParents(ref, [parent], parent), undefined)
       if (yield* this.isAbove(ref, parent)) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
-      yield* this.setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+      const all = [...before.all.filter((each) => !isSameRef(each, parent)), parent]
+      yield* this.setParents(ref, all, before.owner, isSameRef(before.owner, parent) ? undefined : before.orphan)
       return undefined
     }
   )
 
   /**
    * Makes a child that has ended run again: removes its result and its interrupts, and marks it as `reopened`. Its next
-   * run then cleans up its journal (`reopen.ts`). A child that had succeeded counts as undone as a whole, because its
-   * parent has compensated it.
+   * run then cleans up its journal (`reopen.ts`). `isUndone` says that its parent has compensated it as a whole.
    */
   private readonly reopen = Effect.fnUntraced(
     { self: this },
-    function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
+    function* (ref: Ref, payload: Schema.Json, result: Entry, isUndone: boolean) {
       const [at, generation] = [yield* now, yield* this.entry(ref, "generation")]
-      const value = { isUndone: earlier.isUndone ?? !isFailure(result), generation: (generation?.value ?? 0) + 1 }
+      const value = { isUndone, generation: (generation?.value ?? 0) + 1 }
       const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
       yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
       yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)
@@ -281,12 +287,12 @@ export class Executions {
       if (job !== undefined) yield* queue.remove(id)
       return "stopped"
     }
-    const { all, owner } = yield* this.parents(owned.child)
+    const { all, orphan, owner } = yield* this.parents(owned.child)
     const others = all.filter((each) => !isSameRef(each, ref))
     if (isSameRef(owner, ref) && others.length === 0)
       return (yield* this.resume(owned.child, "safe")) ? "stopping" : "stopped"
     if (others.length < all.length)
-      yield* this.setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
+      yield* this.setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner, orphan)
     return "stopped"
   })
 

@@ -22,8 +22,15 @@ export type Outcome =
 export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
 export type Ending = typeof Ending.Type
 
-/** Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. */
-export type Parents = { readonly all: ReadonlyArray<Ref>; readonly owner?: Ref }
+/**
+ * Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. `orphan` is set from the removal
+ * of the owner until a new execution with the owner's key takes the child over (`remove.ts`).
+ */
+export type Parents = {
+  readonly all: ReadonlyArray<Ref>
+  readonly owner?: Ref
+  readonly orphan?: { readonly isUndone: boolean }
+}
 
 /**
  * Which journal entries a resume deletes. `forget` has the labels that it deletes by default. `choices` has, for each

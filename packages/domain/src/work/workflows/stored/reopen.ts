@@ -24,7 +24,7 @@ const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "
   )
 
 /** Returns the labels together with those of related work: the steps and races around each, and all work inside it. */
-const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
+export const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
   const given = new Set(labels)
   const related = journal.paths.filter((path) => path.some((label) => given.has(label)))
   const ofChildren = labels.flatMap((label) =>

@@ -1,0 +1,100 @@
+/**
+ * Deletes an execution that has ended, so that its key is free. Its children keep their keys.
+ *
+ * Only the execution's journal knows which children it has undone. So before the journal goes, each child that it owns
+ * becomes an *orphan*, which has that fact in its own journal. A new execution with the same key takes the orphans over
+ * (`Executions.startChild`).
+ */
+import * as Arr from "effect/Array"
+import * as Effect from "effect/Effect"
+import { invalidInput } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { childSignal, isFailure, isSameRef, labelOf, type Ref } from "./entries.ts"
+import { type Executions, together } from "./Executions.ts"
+import { Journal } from "./Journal.ts"
+import { withRelatives } from "./reopen.ts"
+
+/** Most children that one transaction makes orphans. */
+const maxOrphans = 200
+
+const nameOf = ([workflow, id]: Ref) => `${id} of workflow ${JSON.stringify(workflow)}`
+
+/** Refuses to remove a child that an ancestor may still start again, which needs the child's journal. */
+const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const seen = [ref]
+  for (const child of seen)
+    for (const parent of (yield* executions.parents(child)).all) {
+      if (seen.some((it) => isSameRef(it, parent))) continue
+      // Without this entry, the parent is gone. Another execution may have its key now.
+      if ((yield* executions.entry(parent, "owned", childSignal(child))) === undefined) continue
+      if (!(yield* executions.results.has(parent)))
+        return yield* invalidInput(
+          `Execution ${nameOf(ref)} was not removed, because it belongs to execution ${nameOf(parent)}, which has not ended. Resume or interrupt that one, and wait for its end`
+        )
+      seen.push(parent)
+    }
+})
+
+interface Child {
+  readonly child: Ref
+  readonly isUndone: boolean
+  /** The parent has forgotten the child's outcome, or has never got one. */
+  readonly isStopped: boolean
+}
+
+/** Returns the children in the journal of an execution. A child is undone with the execution, or by its compensation. */
+const childrenOf = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref
+): Effect.fn.Return<ReadonlyArray<Child>, StoreError, Store> {
+  const journal = new Journal(yield* executions.journal.entries({ prefix: ref }))
+  // A removal was interrupted. It has made all orphans, and the rest of the journal may lack compensations.
+  if (!journal.has("start") || journal.all("owned").size === 0) return []
+  const { orphan, owner } = journal.get("parents")?.value ?? {}
+  const siblings = owner && !orphan ? yield* childrenOf(executions, owner) : []
+  const isAllUndone = orphan?.isUndone ?? siblings.some(({ child, isUndone }) => isUndone && isSameRef(child, ref))
+  const compensated = [...journal.all("compensation")].flatMap(([label, { value }]) => (value === "done" ? label : []))
+  const undone = withRelatives(journal, compensated)
+  return [...journal.all("owned")].flatMap(([name, { value }]) => {
+    if (!("child" in value)) return []
+    const isCompensated = undone.has(labelOf("signal", name)) || undone.has(labelOf("owned", name))
+    const isStopped = value.state === "stopped" && !journal.has("signal", name)
+    return { child: value.child, isUndone: isAllUndone || isCompensated || value.isUndone === true, isStopped }
+  })
+})
+
+const makeOrphan = Effect.fnUntraced(function* (executions: Executions, owner: Ref, it: Child) {
+  const [parents, { result }] = yield* Effect.all([executions.parents(it.child), executions.find(it.child)], together)
+  if (!isSameRef(parents.owner, owner)) return
+  // An owner forgets the success of a child only after it has undone it.
+  const isUndone = it.isUndone || (it.isStopped && result !== undefined && !isFailure(result))
+  yield* executions.setParents(it.child, parents.all, owner, { isUndone })
+})
+
+/** Returns the key of an execution in `ended`, and its children. `undefined` if there is no such execution. */
+const prepare = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const [{ result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
+  if (result !== undefined)
+    return { key: [ref[0], result.at, ref[1]] as const, children: yield* childrenOf(executions, ref) }
+  if (start === undefined) return undefined
+  return yield* invalidInput(
+    `Execution ${nameOf(ref)} has not ended, so it was not removed. Interrupt it, and wait for its end`
+  )
+}, Tx.transact)
+
+/** Returns `false` if there is no such execution. */
+export const removeExecution = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const found = yield* prepare(executions, ref)
+  if (found === undefined) return false
+  // Between two transactions, another process may remove the execution, or a new parent may take it over.
+  const orphan = Effect.fnUntraced(function* (children: ReadonlyArray<Child>) {
+    yield* checkAncestors(executions, ref)
+    if (yield* executions.ended.has(found.key))
+      yield* Effect.forEach(children, (child) => makeOrphan(executions, ref, child), together)
+  }, Tx.transact)
+  yield* Effect.forEach(Arr.chunksOf(found.children, maxOrphans), orphan)
+  while (yield* Tx.transact(Effect.andThen(checkAncestors(executions, ref), executions.deleteSome(found.key))));
+  return true
+})

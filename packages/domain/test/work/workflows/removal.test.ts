@@ -1,0 +1,108 @@
+/** A removal frees one key. The children of the execution keep theirs, and what they have done. */
+import { assert } from "@effect/vitest"
+import { Effect } from "effect"
+import { Workflow } from "effect/workflow"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { executions, scenario, signal, step, workflowNamed } from "../../support/workflows/support.ts"
+import { all, aWhile, fails, law, type Code } from "./laws.ts"
+
+const Law = workflowNamed("Law")
+const child = (key: string) => Law.execute({ key })
+
+/** Runs a workflow whose body depends on its key. The key "a" is the root. */
+const family = Effect.fnUntraced(function* (bodies: Record<string, () => Code>) {
+  const it = yield* scenario((key) => bodies[key]!())
+  yield* it.work
+  const remove = (key: string) =>
+    it.call(Effect.flatMap(Law.executionId({ key }), (id) => WeftWorkflow.remove(Law, id)))
+  return { ...it, remove, anew: all(remove("a"), Effect.exit(it.result)) }
+})
+
+law("after a removal, children and their children repeat only what has failed", function* ({ does, log }) {
+  let account: Code = Effect.fail("no account")
+  const it = yield* family({
+    a: () => all(child("ada"), child("team")),
+    ada: () => does("ada"),
+    team: () => all(does("fee"), child("bob"), step("account", account), does("cyd")),
+    bob: () => does("bob")
+  })
+  yield* all(Effect.flip(it.result), it.anew)
+  account = Effect.void
+  yield* all(it.anew, it.result, it.anew, it.result)
+  assert.deepStrictEqual(log, ["ada", "fee", "bob", "cyd"])
+})
+
+law("a child runs again if the removed parent has undone it, and only then", function* ({ does, log }) {
+  let rest: Code = Effect.void
+  const it = yield* family({
+    a: () =>
+      all(
+        Workflow.withCompensation(child("ada"), () => does("refund")),
+        rest
+      ),
+    ada: () => does("pay")
+  })
+  yield* it.result
+  rest = fails
+  yield* it.anew
+  assert.deepStrictEqual(log, ["pay", "refund"])
+  rest = Effect.void
+  yield* all(it.anew, it.anew)
+  assert.deepStrictEqual(log, ["pay", "refund", "pay"])
+})
+
+for (const keys of [
+  ["team", "a"],
+  ["a", "team"]
+])
+  law(`the children of an undone child run again after the removal of ${keys.join(", ")}`, function* ({ does, log }) {
+    let rest: Code = fails
+    const it = yield* family({
+      a: () =>
+        all(
+          Workflow.withCompensation(child("team"), () => does("refund")),
+          rest
+        ),
+      team: () => child("bob"),
+      bob: () => does("pay")
+    })
+    yield* all(Effect.flip(it.result), Effect.forEach(keys, it.remove))
+    rest = Effect.void
+    yield* it.result
+    assert.deepStrictEqual(log, ["pay", "refund", "pay"])
+  })
+
+law("a removal that was interrupted does not forget which child was undone", function* ({ does, log }) {
+  const it = yield* family({
+    a: () =>
+      all(
+        Workflow.withCompensation(child("ada"), () => does("refund")),
+        fails
+      ),
+    ada: () => does("pay")
+  })
+  yield* Effect.flip(it.result)
+  const ref = ["Law", it.id] as const
+  const { result } = yield* executions.find(ref)
+  const rest = yield* executions.journal.entries({ prefix: [...ref, "owned"] })
+  yield* it.remove("a")
+  for (const [key, entry] of rest) yield* executions.journal.set(key, entry)
+  yield* all(executions.results.set(ref, result!), executions.ended.set(["Law", result!.at, it.id], "failure"))
+  yield* it.anew
+  assert.deepStrictEqual(log, ["pay", "refund", "pay", "refund"])
+})
+
+law("a child is removed only after all above it have ended", function* ({ does, log }) {
+  const it = yield* family({
+    a: () => all(child("team"), signal("go")),
+    team: () => child("bob"),
+    bob: () => does("pay")
+  })
+  yield* all(it.start, aWhile)
+  for (const key of ["team", "bob"])
+    assert.include((yield* Effect.flip(it.remove(key))).message, `belongs to execution ${it.id} of workflow "Law"`)
+  yield* all(it.send("go"), it.result)
+  assert.isTrue(yield* it.remove("bob"))
+  yield* it.call(child("bob"))
+  assert.deepStrictEqual(log, ["pay", "pay"])
+})
