@@ -37,11 +37,11 @@ const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"
   link("workflows", { queue: queue.name.slice(0, -tag.length) + to.workflow, execution: to.id })
 
 const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
-  const { id, isInterrupting, state, steps } = execution
+  const { failureId, id, isInterrupting, state, steps } = execution
   const change =
     (action: ExecutionAction, step?: string): Call<boolean> =>
     (admin) =>
-      admin["Admin.changeExecution"]({ queue, id, action, steps: step === undefined ? undefined : [step] })
+      admin["Admin.changeExecution"]({ queue, id, action, failureId, steps: step === undefined ? undefined : [step] })
   const props = (action: ExecutionAction, done: string, step?: string) => ({
     run: change(action, step),
     done: (isChanged: boolean) => (isChanged ? done : "The execution has ended meanwhile. Nothing was changed.")

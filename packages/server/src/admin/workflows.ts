@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Struct from "effect/Struct"
+import { invalidInput } from "@weft/domain/internal/errors"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -69,14 +70,17 @@ export const executionDetail = (
           }
   )
 
-/** Returns whether there was such an execution to change. */
+/** Returns whether there was such an execution to change. Fails if a resume has nothing to repeat, and says why. */
 export const changeExecution = (
   workflow: Workflows.Found,
   id: string,
   action: Answers.ExecutionAction,
-  steps?: ReadonlyArray<string>
+  request?: Parameters<typeof Workflows.resume>[2]
 ): Effect.Effect<boolean, StoreError, Store> => {
-  if (action === "resume") return Workflows.resume(workflow, id, steps)
+  if (action === "resume")
+    return Effect.flatMap(Workflows.resume(workflow, id, request), ({ idle, isResumed }) =>
+      idle === undefined ? Effect.succeed(isResumed) : invalidInput(idle)
+    )
   return action === "remove" ? Workflows.remove(workflow, id) : Workflows.stop(workflow, id, action)
 }
 

@@ -170,6 +170,19 @@ it("through a server, a user with the right interrupts, and resumes all failed e
     })
   ))
 
+it("a resume says so if it repeats nothing", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, text } = yield* onFile
+      yield* openShop(backend, { large: "suspended" })
+      expect(yield* text("workflow resume Order large")).toMatchObject({
+        exitCode: 1,
+        printed: "",
+        errors: expect.stringContaining("was not resumed, because it has not failed")
+      })
+    })
+  ))
+
 it("a resume takes only the name of a step that has failed", () =>
   run(
     Effect.gen(function* () {

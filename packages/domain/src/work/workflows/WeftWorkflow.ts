@@ -45,7 +45,7 @@ import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, CurrentStep, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
 import { Executions } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
@@ -53,7 +53,7 @@ import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
 import * as Resume from "./stored/resume.ts"
 
-export { type Execution, list, remove, resume } from "./manage.ts"
+export { type Execution, get, list, remove, resume } from "./manage.ts"
 export { Transact, type Transactor } from "./operations/steps.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
@@ -132,24 +132,45 @@ const awaitResult = Effect.fnUntraced(function* (shared: Shared, workflow: Workf
   return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
 }, Tx.transact)
 
+/**
+ * An unknown execution is a defect, except if the caller is a workflow. A workflow may repeat its call after the other
+ * execution has expired, and a defect would then make it undo its own steps.
+ */
+const dieIfUnknown = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref, verb: "interrupted" | "resumed") {
+  if ((yield* CurrentRun) !== undefined || (yield* executions.results.has(ref))) return
+  const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${verb}. Pass the id that execute or executionId returns, not the idempotency key`
+  return yield* Effect.die(new Error(text))
+})
+
+/** Effect's `resume` has no result, so this logs a resume that repeats nothing. In a workflow, it logs a refusal, too. */
+const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
+  const run = yield* CurrentRun
+  if (run !== undefined && (yield* CurrentStep) === undefined) {
+    const text = `It resumes an execution of "${ref[0]}" outside a step, so each replay would repeat that one's latest failure. Nothing was resumed. Put the call into an Activity, deploy, and resume`
+    return yield* Effect.die(new Error(run.refuse(text)))
+  }
+  const { idle, isResumed } = yield* Effect.catchIf(
+    Resume.resume(shared.executions, ref),
+    ({ reason }) => run !== undefined && reason._tag === "InvalidInput",
+    ({ message }) => Effect.succeed({ isResumed: false, idle: message })
+  )
+  if (idle !== undefined) yield* Effect.logWarning(idle)
+  else if (!isResumed) yield* dieIfUnknown(shared, ref, "resumed")
+})
+
 /** The part of the engine that starts, watches and stops executions. */
 const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
-  const resumeOrDie = Effect.fnUntraced(function* (ref: Ref, interrupt?: "safe" | "unsafe") {
-    // An unknown execution or a refusal is a defect, except if the caller is a workflow. A workflow may replay this call
-    // after the other execution has ended or expired, and a defect would then make it undo its own steps.
-    const isInWorkflow = (yield* CurrentRun) !== undefined
-    const isFound = yield* interrupt || isInWorkflow
-      ? executions.resume(ref, interrupt)
-      : Resume.resume(executions, ref)
-    if (isFound || isInWorkflow || (yield* executions.results.has(ref))) return
-    const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
-    return yield* Effect.die(new Error(text))
-  })
-  const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
-    guarded(shared, Tx.transact(resumeOrDie([workflow._tag, id], interrupt)))
+  const interrupt = (how: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) => {
+    const ref: Ref = [workflow._tag, id]
+    const isDone = Tx.transact(executions.resume(ref, how))
+    return guarded(
+      shared,
+      Effect.flatMap(isDone, (it) => (it ? Effect.void : dieIfUnknown(shared, ref, "interrupted")))
+    )
+  }
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
@@ -171,9 +192,9 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
     awaitComplete: (workflow, id) => Effect.asVoid(wait(awaitResult(shared, workflow, [workflow._tag, id]))),
     poll: (workflow, id) =>
       Effect.map(guarded(shared, poll(shared, workflow, [workflow._tag, id])), Option.fromUndefinedOr),
-    interrupt: resume("safe"),
-    interruptUnsafe: resume("unsafe"),
-    resume: resume()
+    interrupt: interrupt("safe"),
+    interruptUnsafe: interrupt("unsafe"),
+    resume: (workflow, id) => guarded(shared, resumeOrDie(shared, [workflow._tag, id]))
   }
 }
 

@@ -232,27 +232,54 @@ export const ended = Effect.fnUntraced(function* (found: Found, page: { cursor: 
   return { rows: yield* withStarts(found, rows), next }
 })
 
+/** How many jobs `failureIds` reads at a time. */
+const jobsPerPage = 500
+
+/**
+ * Returns the ids of all executions in a state, each with the id of its failure. Read all before you change any. An
+ * execution that fails again goes to the end of its list, so a reader that resumes each would never get there.
+ */
+export const failureIds = Effect.fnUntraced(function* (found: Found, state: keyof typeof filters, error?: string) {
+  const [queue, nowMillis] = [found.executions.queue(found.tag), yield* now]
+  const filter = { ...filters[state], ...(error !== undefined && { error }) }
+  const ids = new Map<string, string>()
+  for (let page = yield* queue.list(filter, { limit: jobsPerPage }); page.length > 0;) {
+    for (const job of page)
+      if (stateOf(job, nowMillis) === state && !ids.has(job.id)) ids.set(job.id, Resume.failureIdOf(job))
+    page = yield* queue.list(filter, { after: page.at(-1), limit: jobsPerPage })
+  }
+  return ids
+})
+
+/** Returns one row of `unended` or `ended`. `undefined` if there is no such execution. */
+export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const ref: Ref = [tag, id]
+  const [{ job, result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
+  if (start === undefined && result === undefined) return undefined
+  const state = result
+    ? { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at }
+    : ofJob(id, job, yield* now)
+  return { ...state, payload: start?.value, startedMillis: start?.at }
+}, Tx.transact)
+
 const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>
   Effect.map(Effect.all([inCommitOrder(journal, ref), inbox.entries({ prefix: ref })], together), (both) => both.flat())
 
 /** Returns an execution with its time line and its failed runs, all of one moment. `undefined` if there is none. */
-export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+export const show = Effect.fnUntraced(function* (found: Found, id: string) {
+  const { executions, tag } = found
   const ref: Ref = [tag, id]
-  const [{ job, result }, entries, failures] = yield* Effect.all(
-    [executions.find(ref), entriesOf(executions, ref), executions.queue(tag).failures(id)],
+  const [row, { job, result }, entries, failures] = yield* Effect.all(
+    [rowOf(found, id), executions.find(ref), entriesOf(executions, ref), executions.queue(tag).failures(id)],
     together
   )
+  if (row === undefined) return undefined
   const journal = new Journal(entries)
-  const start = journal.get("start")
-  if (start === undefined && result === undefined) return undefined
   const end = result && resultOf(result.value)
   const halt = result === undefined ? journal.get("halt")?.value : undefined
   return {
-    ...(end
-      ? { id, state: "ended" as const, outcome: end.outcome, endedMillis: result.at }
-      : ofJob(id, job, yield* now)),
-    payload: start?.value,
-    startedMillis: start?.at,
+    ...row,
+    failureId: Resume.failureIdOf(job),
     result: end?.value,
     steps: halt && Resume.needsStep(halt) ? Resume.stepsOf(halt) : undefined,
     isInterrupting: journal.has("interrupt") && result === undefined,
@@ -291,26 +318,23 @@ export const stop = Effect.fnUntraced(function* (
   return true
 }, Tx.transact)
 
-/** Lets an execution run again, and repeat `steps` if they are given. Returns `false` if it is unknown or has succeeded. */
-export const resume = ({ executions, tag }: Found, id: string, steps?: ReadonlyArray<string>) =>
-  Resume.resume(executions, [tag, id], steps)
+/** Lets a failed or stalled execution run again. */
+export const resume = ({ executions, tag }: Found, id: string, request?: Resume.Request) =>
+  Resume.resume(executions, [tag, id], request)
 
-/** How many failed executions `resumeFailed` reads at a time. */
-const failedPerPage = 500
+/** Returns what a later `resume` takes as `failureId`. */
+export const readFailureId = ({ executions, tag }: Found, id: string) => Resume.readFailureId(executions, [tag, id])
 
 /**
  * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many, and
  * the ids of those that are `left`, because each needs the name of a step.
  */
-export const resumeFailed = Effect.fnUntraced(function* ({ executions, tag }: Found, error?: string) {
-  const [queue, filter] = [executions.queue(tag), { ...filters.failed, ...(error !== undefined && { error }) }]
-  // List all first. An execution that fails again at once would otherwise come a second time.
-  const ids: Array<string> = []
-  for (let page = yield* queue.list(filter, { limit: failedPerPage }); page.length > 0;) {
-    ids.push(...page.map(({ id }) => id))
-    page = yield* queue.list(filter, { after: page.at(-1), limit: failedPerPage })
-  }
+export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: string) {
+  const { executions, tag } = found
+  const [queue, seen] = [executions.queue(tag), yield* failureIds(found, "failed", error)]
+  const ids = [...seen.keys()]
   const resumeOne = Effect.fnUntraced(function* (id: string) {
+    if ((yield* readFailureId(found, id)) !== seen.get(id)) return false
     const halt = yield* executions.entry([tag, id], "halt")
     return halt && Resume.needsStep(halt.value) ? "left" : yield* queue.retry(id)
   }, Tx.transact)

@@ -1,4 +1,5 @@
 /** Lets programs do what `weft workflow` does. `WeftWorkflow.ts` exports these functions. */
+import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -7,7 +8,6 @@ import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as inspect from "./inspect.ts"
 import type { Shared } from "./run/RunState.ts"
@@ -28,7 +28,7 @@ const withWorkflow = <A>(
       : Effect.provideService(use(inspect.of(shared.executions, workflow._tag)), Store, shared.store)
   })
 
-/** An execution in a `list`. Times are milliseconds since 1970. */
+/** An execution, as `list` and `get` return it. Times are milliseconds since 1970. */
 export interface Execution<Payload> {
   readonly id: string
   readonly state: inspect.State
@@ -47,66 +47,94 @@ export interface Execution<Payload> {
 const limit = 100
 
 type Row = Omit<Execution<unknown>, "payload"> & { readonly payload: unknown }
-type Place = { readonly after?: DJobs.Job<any>; readonly cursor?: string }
-type Page = readonly [ReadonlyArray<Row>, Option.Option<Place>]
 
-const pageOf = (
-  found: inspect.Found,
-  state: inspect.State,
-  { after, cursor }: Place
-): Effect.Effect<Page, StoreError, Store> =>
-  state === "ended"
-    ? Effect.map(inspect.ended(found, { cursor, limit }), ({ next, rows }) => [
-        rows,
-        next === undefined ? Option.none() : Option.some({ cursor: next })
-      ])
-    : Effect.map(inspect.unended(found, state, { after, limit }), ({ last, rows }) => [
-        rows,
-        last === undefined ? Option.none() : Option.some({ after: last })
-      ])
+const endedRows = (workflow: Workflow.Any): Stream.Stream<Row, StoreError, WorkflowEngine> =>
+  Stream.paginate<string | undefined, Row, StoreError, WorkflowEngine>(undefined, (cursor) =>
+    Effect.map(
+      withWorkflow(workflow, (found) => inspect.ended(found, { cursor, limit })),
+      ({ next, rows }) => [rows, Option.fromUndefinedOr(next)]
+    )
+  )
+
+const unendedRows = (
+  workflow: Workflow.Any,
+  state: Exclude<inspect.State, "ended">
+): Stream.Stream<Row, StoreError, WorkflowEngine> => {
+  const rowsOf = (ids: ReadonlyArray<string>) =>
+    withWorkflow(workflow, (found) => Effect.forEach(ids, (id) => inspect.rowOf(found, id), { concurrency: limit }))
+  return Stream.fromEffect(withWorkflow(workflow, (found) => inspect.failureIds(found, state))).pipe(
+    Stream.flatMap((ids) => Stream.fromIterable(Arr.chunksOf(ids.keys(), limit))),
+    Stream.flatMap((ids) => Stream.fromIterableEffect(rowsOf(ids))),
+    Stream.filter((row): row is NonNullable<typeof row> => row?.state === state)
+  )
+}
+
+const withPayload = (workflow: Workflow.Any, row: Row) =>
+  Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({ ...row, payload }))
 
 /**
  * Returns the executions of a workflow in one state: `ready`, `running`, `suspended`, `stalled`, `failed` or `ended`.
- * Of those that have ended, the latest comes first. The stream is no snapshot, so an execution whose state changes
- * meanwhile may be missing, or come twice.
+ * Of those that have ended, the latest comes first.
+ *
+ * The stream ends, and has each execution at most once, whatever you do with them. It has none that enters the state
+ * after its first element. It is no snapshot, so an execution whose state changes meanwhile may be missing.
  *
  * - Errors: `StoreError`.
- * - Cost: a few reads for each 100 executions.
+ * - Cost: a few round trips for each 100 executions. Except for `ended`, it reads and keeps the ids of all executions in the
+ *   state before it returns the first.
  */
 export const list = <W extends Workflow.Any>(
   workflow: W,
-  options: { readonly state: inspect.State }
+  { state }: { readonly state: inspect.State }
 ): Stream.Stream<
   Execution<W["payloadSchema"]["Type"]>,
   StoreError,
   WorkflowEngine | W["payloadSchema"]["DecodingServices"]
 > =>
-  Stream.paginate<Place, Row, StoreError, WorkflowEngine>({}, (place) =>
-    withWorkflow(workflow, (found) => pageOf(found, options.state, place))
-  ).pipe(
-    Stream.mapEffect((row) =>
-      Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({
-        ...row,
-        payload
-      }))
-    )
+  Stream.mapEffect(state === "ended" ? endedRows(workflow) : unendedRows(workflow, state), (row) =>
+    withPayload(workflow, row)
   )
 
 /**
- * Lets an execution run again, as `weft workflow resume` does. With `steps`, a failed execution repeats these failed
- * steps, and no others. With an empty list it repeats none, so that mended code goes on. Returns `false` if the execution
- * has succeeded, or if no execution has this id. Joins your transaction.
+ * Returns the state and the payload of one execution, as `list` does. Returns `None` if no execution has this id, or if
+ * it has expired. Joins your transaction.
  *
- * - Errors: `InvalidInput` if the resume would do nothing. The execution then needs `steps`, can't repeat one of them, or
- *   has ended without success. The message lists the steps.
- * - Cost: one commit.
+ * - Errors: `StoreError`.
+ * - Cost: a few reads.
+ */
+export const get = <W extends Workflow.Any>(
+  workflow: W,
+  executionId: string
+): Effect.Effect<
+  Option.Option<Execution<W["payloadSchema"]["Type"]>>,
+  StoreError,
+  WorkflowEngine | W["payloadSchema"]["DecodingServices"]
+> =>
+  Effect.flatMap(
+    withWorkflow(workflow, (found) => inspect.rowOf(found, executionId)),
+    (row) => (row === undefined ? Effect.succeedNone : Effect.asSome(withPayload(workflow, row)))
+  )
+
+/**
+ * Lets a failed or stalled execution run again, as `weft workflow resume` does. With `steps`, a failed execution repeats
+ * these failed steps, and no others. With an empty list it repeats none, so that mended code goes on. It never repeats a
+ * failure that comes after the call. Joins your transaction.
+ *
+ * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
+ * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their ends.
+ *
+ * - Errors: `InvalidInput` if the execution needs `steps`, can't repeat one of them, or has ended without success. The
+ *   message lists the steps.
+ * - Cost: one read and one commit.
  */
 export const resume = (
   workflow: Workflow.Any,
   executionId: string,
   options?: { readonly steps?: ReadonlyArray<string> | undefined }
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
-  withWorkflow(workflow, (found) => inspect.resume(found, executionId, options?.steps))
+  withWorkflow(workflow, (found) =>
+    Effect.map(inspect.resume(found, executionId, { steps: options?.steps }), ({ isResumed }) => isResumed)
+  )
 
 /**
  * Deletes an execution that has ended, so that its idempotency key starts a new one. Returns `false` if no execution has

@@ -148,6 +148,12 @@ const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: st
   yield* Console.log([id, ...owed.map((what) => `  not undone: ${what}`)].join("\n"))
 })
 
+/** Finds the id of the execution that an argument names, and its present failure. */
+const lookAt = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string) {
+  const found = (yield* byIdOrKey(workflow, text, (id) => Workflows.rowOf(workflow, id)))?.id
+  return { text, found, failureId: found && (yield* Workflows.readFailureId(workflow, found)) }
+})
+
 /** Applies an action to executions, and prints the id of each one that it has changed. Fails if there are others. */
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
@@ -157,10 +163,13 @@ const change = Effect.fnUntraced(function* (
   steps?: ReadonlyArray<string>
 ) {
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
-  for (const text of executions) {
-    const id = yield* byIdOrKey(workflow, text, (id) =>
-      Effect.map(changeExecution(workflow, id, action, steps), (isDone) => (isDone ? id : undefined))
-    ).pipe(Effect.catchReason("StoreError", "InvalidInput", ({ message }) => Effect.succeed({ message })))
+  // Look at all first. Otherwise a long command would resume a failure that came after its start.
+  const seen = yield* Effect.forEach(new Set(executions), (text) => lookAt(workflow, text))
+  for (const { failureId, found, text } of seen) {
+    const changed = found ? changeExecution(workflow, found, action, { failureId, steps }) : Effect.succeed(false)
+    const id = yield* Effect.map(changed, (isDone) => (isDone ? found : undefined)).pipe(
+      Effect.catchReason("StoreError", "InvalidInput", ({ message }) => Effect.succeed({ message }))
+    )
     if (id === undefined) left.push(text)
     else if (typeof id !== "string") refusals.push(id.message)
     else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)

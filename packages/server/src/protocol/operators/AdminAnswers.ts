@@ -286,6 +286,8 @@ export const ExecutionDetail = Struct({
   result: optional(Json),
   /** Set if a resume must name one of these steps. `none` repeats no step. */
   steps: optional(List(Text)),
+  /** Tells this failure from the next. Pass it to a resume. It is "" unless the execution's job has failed. */
+  failureId: Text,
   isInterrupting: Flag,
   /** The compensations that a failure would run. After the execution has ended, those that never ran. */
   owed: Schema.Array(Schema.String),

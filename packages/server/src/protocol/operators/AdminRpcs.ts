@@ -120,10 +120,19 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.executions", { queue, state: Answers.ExecutionState, cursor, reveal }, Answers.Executions),
   /** `id` may also be the idempotency key. */
   call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
-  /** Returns whether there was such an execution to change. `steps` are those that a resume repeats. */
+  /**
+   * Returns whether there was such an execution to change. `steps` are those that a resume repeats. `failureId` is that
+   * of the `ExecutionDetail` which the caller has seen. A resume repeats no later failure.
+   */
   call(
     "Admin.changeExecution",
-    { queue, id, action: Answers.ExecutionAction, steps: Schema.optional(Schema.Array(Schema.String)) },
+    {
+      queue,
+      id,
+      action: Answers.ExecutionAction,
+      steps: Schema.optional(Schema.Array(Schema.String)),
+      failureId: Schema.optional(Schema.String)
+    },
     Schema.Boolean
   ),
   /** Returns the number of executions that were resumed. Leaves those that need the name of a step. */

@@ -1,7 +1,14 @@
-/** Resumes an execution for a person or a program, and refuses a resume that would do nothing. */
+/**
+ * Resumes an execution for a person or a program. A resume concerns only the failure that its caller could have seen,
+ * and says why if it repeats nothing.
+ */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import { invalidInput } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
+import type * as DJobs from "../../jobs/DJobs.ts"
 import { type Halt, isFailure, type Ref } from "./entries.ts"
 import { type Executions, together } from "./Executions.ts"
 
@@ -27,22 +34,65 @@ export const stepsOf = ({ choices }: Halt): ReadonlyArray<string> => [
   none
 ]
 
-/**
- * Lets an execution run again. With `steps`, a failed one repeats these, and no others. Returns `false` if the execution
- * does not exist or has succeeded.
- */
-export const resume = Effect.fnUntraced(function* (executions: Executions, ref: Ref, steps?: ReadonlyArray<string>) {
+type Job = DJobs.Job<unknown>
+
+const isFailed = ({ state }: Job): boolean => state === "dead" || state === "cancelled"
+
+/** Tells one failure of an execution from its next. It is "" unless the execution's job has failed. */
+export const failureIdOf = (job: Job | undefined): string =>
+  job !== undefined && isFailed(job) ? `${job.startedMillis}/${job.finishedMillis}` : ""
+
+export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
+  Effect.map(executions.queue(tag).get(id), (job) => failureIdOf(Option.getOrUndefined(job)))
+
+/** Returns why a resume repeats nothing, or `undefined` if it does. */
+const whyIdle = (job: Job | undefined, failureId: string): string | undefined => {
+  if (job === undefined) return undefined
+  if (isFailed(job))
+    return failureIdOf(job) === failureId ? undefined : "it has failed anew meanwhile. Look at that failure first"
+  if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it waits for a worker already"
+  if (job.failure !== undefined) return undefined
+  return "it has not failed. It is replayed once, but its sleeps and backoffs keep their ends"
+}
+
+export interface Request {
+  /** The failed steps to repeat, and no others. */
+  readonly steps?: ReadonlyArray<string> | undefined
+  /** The failure that the caller has seen (`failureIdOf`). Default: the present one. */
+  readonly failureId?: string | undefined
+}
+
+/** `idle` is a message. It is set if the execution has not ended, but has nothing to repeat. */
+export interface Resumed {
+  readonly isResumed: boolean
+  readonly idle?: string
+}
+
+const resumeSeen = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  steps: Request["steps"],
+  failureId: string
+): Effect.fn.Return<Resumed, StoreError, Store> {
   const [{ job, result }, entry] = yield* Effect.all([executions.find(ref), executions.entry(ref, "halt")], together)
-  const refuse = (why: string) =>
-    invalidInput(`Execution ${ref[1]} of workflow ${JSON.stringify(ref[0])} was not resumed, because ${why}`)
+  const because = (why: string) =>
+    `Execution ${ref[1]} of workflow ${JSON.stringify(ref[0])} was not resumed, because ${why}`
+  const refuse = (why: string) => invalidInput(because(why))
   if (result !== undefined && isFailure(result))
     return yield* refuse(
       `it has ended without success. To run it again from its start, remove it, and start it anew: ${commandOf(executions, "remove", ref)}`
     )
-  if (result !== undefined) return false
-  if (entry === undefined || (job !== undefined && job.state !== "dead" && job.state !== "cancelled")) {
-    if (steps?.some((step) => step !== none) !== true) return yield* executions.resume(ref)
-    if (!(yield* executions.journal.has([...ref, "start", ""]))) return false
+  if (result !== undefined) return { isResumed: false }
+  const idle = whyIdle(job, failureId)
+  if (idle !== undefined) {
+    // A replay lets deployed code go on, for example past a sleep that it no longer has. A run in progress gets no
+    // further run, because that would repeat a failure which nobody has seen.
+    yield* executions.wake(ref)
+    return { isResumed: false, idle: because(idle) }
+  }
+  if (entry === undefined || (job !== undefined && !isFailed(job))) {
+    if (steps?.some((step) => step !== none) !== true) return { isResumed: yield* executions.resume(ref) }
+    if (!(yield* executions.journal.has([...ref, "start", ""]))) return { isResumed: false }
     return yield* refuse(
       `it has no failed step to name. Resume it without one: ${commandOf(executions, "resume", ref)}`
     )
@@ -64,5 +114,17 @@ export const resume = Effect.fnUntraced(function* (executions: Executions, ref: 
     const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step] ?? []), isChosen: true }
     yield* executions.journal.set([...ref, "halt", ""], { ...entry, value })
   }
-  return yield* executions.resume(ref)
+  return { isResumed: yield* executions.resume(ref) }
 }, Tx.transact)
+
+/**
+ * Lets a failed or stalled execution run again. The failure is read before the transaction, because a transaction that
+ * is repeated after a conflict may find a later one.
+ */
+export const resume = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  { failureId, steps }: Request = {}
+) {
+  return yield* resumeSeen(executions, ref, steps, failureId ?? (yield* readFailureId(executions, ref)))
+})

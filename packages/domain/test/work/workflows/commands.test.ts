@@ -1,0 +1,122 @@
+/** A command concerns what its caller could have seen, and reaches the present execution of a long loop. */
+import { assert } from "@effect/vitest"
+import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
+import { Activity } from "effect/workflow"
+import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import * as inspect from "../../../src/work/workflows/inspect.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import {
+  executions,
+  scenario,
+  signal,
+  sleep,
+  step,
+  transactional,
+  workflowNamed
+} from "../../support/workflows/support.ts"
+import { all, aWhile, fails, law, resumeWith } from "./laws.ts"
+
+const [Law, found] = [workflowNamed("Law"), inspect.of(executions, "Law")]
+
+law("a list ends, although each of its executions fails again, and has a successor that fails", function* () {
+  const it = yield* scenario(() => fails, { halts: true })
+  const start = (key: string) => Law.execute({ key }, { discard: true })
+  yield* it.call(Tx.transact(all(...Array.from({ length: 102 }, (_, i) => start(`${i}`)))))
+  yield* all(it.work, aWhile)
+  const count = WeftWorkflow.list(Law, { state: "failed" }).pipe(
+    Stream.tap(({ id }) => Effect.when(all(WeftWorkflow.resume(Law, id), start(id), aWhile), Effect.succeed(id < "1"))),
+    Stream.runCount
+  )
+  assert.strictEqual(yield* it.call(count), 102)
+})
+
+law("a resume during a run does not repeat the failure of that run", function* ({ log, note }) {
+  const it = yield* scenario(() => step("charge", all(note("charge"), aWhile, Effect.fail("no"))), { halts: true })
+  yield* all(it.work, it.start, Effect.sleep("1 second"))
+  assert.isFalse(yield* resumeWith(it))
+  yield* all(it.resume, aWhile, aWhile, aWhile)
+  assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
+})
+
+law("a resume does not repeat a later failure than its caller has seen", function* ({ log, note }) {
+  const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
+  yield* all(it.work, it.start, aWhile)
+  const { failureId } = (yield* inspect.show(found, it.id))!
+  assert.isTrue((yield* inspect.resume(found, it.id, { failureId })).isResumed)
+  yield* aWhile
+  assert.include((yield* inspect.resume(found, it.id, { failureId })).idle, "has failed anew")
+  yield* aWhile
+  assert.lengthOf(log, 2)
+})
+
+law("a resume in a backoff says that it does nothing", function* ({ log, note }) {
+  const charge = step("charge", all(note("charge"), Effect.fail("no")))
+  const it = yield* scenario(() => Activity.retry(charge, { schedule: Schedule.spaced("10 minutes") }))
+  yield* all(it.work, it.start, aWhile)
+  assert.isFalse(yield* it.call(WeftWorkflow.resume(Law, it.id)))
+  const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
+  yield* all(aWhile, Effect.provide(it.resume, logger), aWhile)
+  assert.match(log.join("\n"), /^charge\n.*backoffs keep their ends$/)
+})
+
+law("a workflow resumes another only in a step, because a replay would do it again", function* ({ log, note }) {
+  const charge = step("charge", all(note("charge"), Effect.fail("no")))
+  const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
+  let resume: ReturnType<typeof all> = other.workflow.resume(other.id)
+  const it = yield* scenario(() => all(resume, sleep("rest", 120_000)))
+  yield* all(other.work, other.start, aWhile, it.work, it.start, aWhile)
+  assert.include((yield* it.job)?.failure, "outside a step")
+  resume = step("resume", resume)
+  yield* all(it.resume, it.result, aWhile)
+  assert.lengthOf(log, 2)
+})
+
+law("one execution is read by its id, as a list has it", function* () {
+  const it = yield* scenario(() => all(signal("go"), fails), { halts: true })
+  const get = it.call(WeftWorkflow.get(Law, it.id))
+  assert.deepStrictEqual(yield* get, Option.none())
+  for (const [state, action] of [
+    ["ready", it.start],
+    ["suspended", it.work],
+    ["failed", it.send("go")],
+    ["ended", it.interrupt]
+  ] as const) {
+    yield* all(action, aWhile)
+    const execution = Option.getOrThrow(yield* get)
+    assert.deepStrictEqual([execution.state, execution.payload], [state, Option.some({ key: "a" })])
+    assert.deepStrictEqual(yield* it.call(Stream.runCollect(WeftWorkflow.list(Law, { state }))), [execution])
+  }
+})
+
+law(
+  "the guide's long loop stops, whenever the cancel meets the start of its next execution",
+  function* ({ does, log }) {
+    const present = DMap.make("present", { key: Schema.String, value: Schema.String })
+    const startAt = (id: string, key: string) =>
+      Effect.flatMap(Law.execute({ key }, { discard: true, detached: true }), (it) => present.set(id, it))
+    const cancel = Tx.fn("cancel")(function* (id: string) {
+      const executionId = Option.getOrThrow(yield* present.get(id))
+      yield* all(present.remove(id), Law.interrupt(executionId))
+      return executionId
+    })
+    const it = yield* scenario((key) => {
+      const id = key.split(" ")[0]!
+      // The pause keeps the transaction open after its read.
+      const goOn = Effect.when(all(Tx.outside(Effect.sleep(10)), startAt(id, `${key} next`)), present.has(id))
+      return all(sleep("day", 120_000), does(`charge ${key}`), transactional("go on", Effect.asVoid(goOn)))
+    })
+    const cancelsFirst = Effect.fnUntraced(function* (millis: number) {
+      yield* Tx.transact(startAt(`${millis}`, `${millis}`))
+      yield* Effect.sleep(120_000 + millis)
+      return (yield* cancel(`${millis}`)) === (yield* Law.executionId({ key: `${millis}` }))
+    })
+    yield* it.work
+    const offsets = Array.from({ length: 16 }, (_, i) => 6 * i)
+    const winners = yield* it.call(Effect.forEach(offsets, cancelsFirst))
+    yield* Effect.sleep("5 minutes")
+    assert.sameMembers([...new Set(winners)], [true, false])
+    assert.notInclude(log.join(), "next")
+    assert.deepStrictEqual([yield* present.keys(), (yield* inspect.summaryOf(found)).counts.suspended], [[], 0])
+  }
+)
