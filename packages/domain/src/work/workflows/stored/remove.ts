@@ -1,8 +1,8 @@
 /**
  * Deletes an execution that has ended, so that its key is free. Its children keep their keys.
  *
- * Only the execution's journal knows which children it has undone. So before the journal goes, each child that it owns
- * becomes an *orphan*, which has that fact in its own journal. A new execution with the same key takes the orphans over
+ * Only the execution's journal knows which children it has undone. So before the journal goes, that fact moves to
+ * the journal of each child that it owns (`Parents.orphan`). A new execution with the same key takes these children over
  * (`Executions.startChild`).
  */
 import * as Arr from "effect/Array"
