@@ -100,4 +100,5 @@ jobs:
           npm update effect @effect/{atom-react,platform-node,platform-node-shared,sql-pg,vitest}
           npm ls effect
           npm run check:types
+          npm run check:effects
       - run: npm test -- --project long --bail=3

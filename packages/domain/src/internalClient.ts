@@ -55,6 +55,7 @@ export { RetriesExhausted, TransactionTimeout } from "./stm/contention/TxError.t
 export { byFields, type IndexKey } from "./data/collections/map/fieldKeys.ts"
 export type { IndexOf } from "./data/collections/map/MapTypes.ts"
 export { boundsOf, firstPartsOf } from "./data/schema/keyParts.ts"
+export { withVisibleTags } from "./data/schema/visibleTags.ts"
 export { inAnyOrder } from "./data/schema/KeyRange.ts"
 export { removeByIndex, removeByKeys, removeFirstByIndex } from "./data/collections/base/removeByKeys.ts"
 export { boundFields, ifBounded, unlessUndefined, withOptionalSelection } from "./backend/selections.ts"

@@ -7,6 +7,7 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type { ChunkRestore } from "../core/Types.ts"
 import type { ObjectDeclaration, Settings } from "./Declaration.ts"
 import type { Shape } from "./Shape.ts"
+import { withVisibleTags } from "./visibleTags.ts"
 import { withoutChecks } from "./withoutChecks.ts"
 
 /** A Schema that needs no services. */
@@ -156,7 +157,7 @@ export interface ByteCodec<A> {
 
 export const byteCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
   const codec: Schema.ConstraintCodec<A, Uint8Array> = SchemaBinary.toCodec(schema)
-  return { encode: Schema.encodeSync(codec), decode: Schema.decodeUnknownSync(codec) }
+  return { encode: Schema.encodeSync(codec), decode: Schema.decodeUnknownSync(withVisibleTags(codec)) }
 }
 
 /**

@@ -14,6 +14,7 @@ import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { type Capabilities, type ChangesRequest, type ReadRequest } from "@weft/domain/Backend"
 import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
+import { withVisibleTags } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { limitMessages, maxFrameBytes } from "../messageSize.ts"
 import { wire } from "../Wire.ts"
@@ -24,7 +25,9 @@ import type { OnWire } from "./wireValues.ts"
 /** The format of the messages, for servers and clients. Any other of `effect/rpc` works, too, if both use it. */
 export const layerSerialization: Layer.Layer<RpcSerialization.RpcSerialization> = Layer.effect(
   RpcSerialization.RpcSerialization,
-  Effect.map(RpcSerialization.RpcSerialization, limitMessages)
+  Effect.map(RpcSerialization.RpcSerialization, (binary) =>
+    limitMessages({ ...binary, codecFor: (schema) => withVisibleTags(binary.codecFor(schema)) })
+  )
 ).pipe(Layer.provide(RpcSerialization.layerSchemaBinary({ maxFrameSize: maxFrameBytes })))
 
 /** Keys have one latin1 character per byte. */
