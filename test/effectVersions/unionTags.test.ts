@@ -1,10 +1,12 @@
 /** Whatever decodes `SchemaBinary` chooses the member of a union by its tag (`visibleTags.ts`). */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Option, Schema } from "effect"
+import { Effect, Exit, Layer, Option, Schema } from "effect"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import { SocketServer } from "effect/socket"
 import { DMap, Store } from "@weft/domain"
 import { Client, Collections, ServerFunction } from "@weft/server"
+import { layerSerialization } from "@weft/server/StoreRpcs"
 import * as StoreServer from "@weft/server/StoreServer"
 import { byteCodec, uncheckedCodec } from "../../packages/raft/src/replicated/Definition.ts"
 import { patient } from "../../packages/server/test/support/patient.ts"
@@ -24,6 +26,17 @@ describe("a union with a member without a tag", () => {
     assert.deepStrictEqual(byteCodec(schema).decode(bytes), value)
     assert.deepStrictEqual(uncheckedCodec(schema).decode(bytes), value)
   })
+
+  // Typed calls send JSON, but an application may use this serialization for RPCs of its own.
+  it.effect.each(samples)("is read by the serialization of RPC: $name", ({ schema, value }) =>
+    Effect.gen(function* () {
+      const codec = (yield* RpcSerialization).codecFor(Schema.Exit(schema, schema, Schema.Defect()))
+      for (const exit of [Exit.succeed(value), Exit.fail(value)]) {
+        const bytes = yield* Schema.encodeEffect(codec)(exit)
+        assert.deepStrictEqual(yield* Schema.decodeEffect(codec)(bytes), exit)
+      }
+    }).pipe(Effect.provide(layerSerialization))
+  )
 
   it.live.each(samples)("is stored, and passes RPC as a payload, a result and an error: $name", ({ schema, value }) => {
     const map = DMap.make("map", { key: Schema.String, value: schema })

@@ -56,7 +56,7 @@ export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> =>
 
 /**
  * Returns a Schema for RPCs that is safe under any serialization, since the user chooses that. It encodes values to
- * JSON even if the serialization is binary. `SchemaBinary` of Effect 4.2.2 sends no types, so a peer with another
+ * JSON even if the serialization is binary. `SchemaBinary` of Effect 4.2 sends no types, so a peer with another
  * Schema would misread its bytes without an error.
  */
 export const unambiguous = <S extends Schema.Constraint>(
