@@ -476,6 +476,23 @@ it("has the entries of an older Schema, and says so until they are migrated", as
   })
 })
 
+it("names a step that stores a default, which `migrate` does not", async () => {
+  const Named = Schema.Struct({ name: Schema.String })
+  const plan = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
+  const members = DMap.make("members", { key, value: Schema.Struct({ ...Named.fields, plan }) })
+  const { query, run } = await storeWith(
+    DMap.make("members", { key, value: Named }).set("ada", { name: "Ada" }),
+    members.set("bob", { name: "Bob", plan: "free" }),
+    Migrations.migrate(members)
+  )
+  const countFree = () => query("SELECT count(*) AS n FROM members WHERE plan = 'free'", "--csv")
+  const { errors } = await countFree()
+  expect(errors).toContain("`map.modify(key, (value) => value)`")
+  expect(errors).not.toContain("migrate")
+  await run(members.modify("ada", (value) => value))
+  expect(await countFree()).toEqual({ printed: "n\n2", errors: "", exitCode: 0 })
+})
+
 it("leaves out expired entries, and fails at one that can't be decoded", async () => {
   const { base } = Description.of(users)!
   const cell = base.items + encodePart("ada")

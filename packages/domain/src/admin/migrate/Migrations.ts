@@ -4,8 +4,9 @@
  *
  * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
  *
- * Adding an optional field takes one deploy, and nothing from this module. An older release reads such a value without
- * the new field. It can overwrite or remove the value. If it writes the value back unchanged, under any key of that
+ * A new field that is optional or has a default takes one deploy, and nothing from this module. An older release reads
+ * such a value without the new field.
+ * It can overwrite or remove the value. If it writes the value back unchanged, under any key of that
  * collection, the field stays.
  *
  * If the older release tries an update that would lose the field, that fails with `Undecodable`. Updates are `modify`
@@ -78,7 +79,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  *
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
- * `Updated`, with `isMigration: true`. Values that read as they are stay untouched.
+ * `Updated`, with `isMigration: true`. Values that read as they are stay untouched, so it stores no default.
  * In a job queue it also rewrites results, errors and checkpoints, and the results that parents in other
  * queues keep. It relays the jobs that SQL has added.
  *
@@ -288,9 +289,10 @@ const stopsStart = ({ allowsStart, severity }: Finding): boolean => severity ===
 
 /**
  * Compares collections and their indexes with their store, and returns every mismatch. There is no `error` if the
- * application can read, migrate and index all that is stored. It names the first 10 bad entries of each collection.
+ * application can read, migrate, update and index all that is stored. Of each collection, it names the first 10 entries
+ * that it can't read, and the first 10 that it can't write back, such as those with a field that its Schema lacks.
  * Warnings say what the running release will no longer be able to do.
- * It converts each old value twice, and reports a migration that gives two results.
+ * It converts each old value twice, and reports a migration or a default that gives two results.
  * Use it in CI, against the store of production or a copy of it.
  *
  * It runs new indexes and totals over all entries, and names the first 10 that are too long, make `of` throw, or are duplicates.
@@ -336,7 +338,7 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
  * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. An entry that does not fit a
  * Schema or an index stops only the release that introduces that Schema or index. After a restart or a rollback, the
- * Layer logs the entry, and goes on.
+ * Layer logs the entry, and goes on. An entry that it can read but not update is always only logged.
  *
  * It then waits until the indexes and totals of its maps are built, and logs the progress. If a build meets a duplicate or an
  * entry that it can't index, the Layer fails, too. It rewrites no value and fences off no process, so you can also use it to

@@ -1,9 +1,10 @@
-/** Finds the migrations that give another result each time, for `Migrations.check`. */
+/** Finds the migrations and defaults that give another result each time, for `Migrations.check`. */
+import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
-import type { Codec } from "../../data/schema/Codec.ts"
+import { NeedsEffect } from "../../data/schema/Codec.ts"
 import type { Conversion } from "../../data/schema/CollectionValues.ts"
 import { isStoredAlike } from "../../data/schema/keptFields.ts"
 
@@ -20,18 +21,30 @@ export class SecondConversions {
   readonly add = (conversion: Conversion): void => void this.firsts.push({ conversion, millis: wallMillis() })
 
   /** Returns an error for the first value whose two results differ. */
-  errors(codec: Codec<any>): ReadonlyArray<StoreError> {
-    let reads = 0
-    const found = this.firsts.find(({ conversion: { again, result }, millis }) => {
-      while (wallMillis() === millis && reads < maxClockReads) reads++
-      const second = Result.try(again)
-      return Result.isFailure(second) || !isStoredAlike(result, codec, second.success, codec)
+  get errors(): Effect.Effect<ReadonlyArray<StoreError>, never, unknown> {
+    return Effect.gen({ self: this }, function* () {
+      let reads = 0
+      for (const { conversion, millis } of this.firsts) {
+        while (wallMillis() === millis && reads < maxClockReads) reads++
+        const { again, codec, result } = conversion
+        let second = Result.try(again)
+        if (Result.isFailure(second) && NeedsEffect.is(second.failure))
+          second = yield* Effect.result(second.failure.effect)
+        if (Result.isFailure(second) || !isStoredAlike(result, codec, second.success, codec))
+          return [differs(conversion)]
+      }
+      return []
     })
-    if (found === undefined) return []
-    const { key } = found.conversion
-    const message =
-      `The migration of ${formatEntry(key)} gives another result each time, so two reads of that value would differ. It is unchanged. ` +
-      "Compute the result only from the old value. For a random token or the current time, add an optional field instead, and fill it with an update of each entry"
-    return [undecodable(message, { key: format(key) })]
   }
+}
+
+const differs = ({ by, key }: Conversion): StoreError => {
+  const [subject, advice] =
+    by === "migration"
+      ? ["The migration of", "Compute the result only from the old value"]
+      : ["A default or a transformation in the Schema of", "Make each default a constant"]
+  const message =
+    `${subject} ${formatEntry(key)} gives another result each time, so two reads of that value would differ. It is unchanged. ` +
+    `${advice}. For a random token or the current time, add an optional field instead, and fill it with an update of each entry`
+  return undecodable(message, { key: format(key) })
 }

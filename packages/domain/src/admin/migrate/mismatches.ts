@@ -7,14 +7,14 @@ import type { IndexProblem } from "../../data/collections/map/indexProblems.ts"
 import type { Verification } from "../../data/collections/map/indexVerification.ts"
 import { catchUpOf } from "../../work/jobs/inbox/handles.ts"
 import type { Findings } from "../../data/schema/SchemaRegistry.ts"
+import { badEntries } from "./badEntries.ts"
 import { inboxMismatches } from "./inboxMismatches.ts"
-import { unreadableEntries } from "./unreadableEntries.ts"
 
 /** A difference between an application and a store. */
 export interface Mismatch {
   readonly collection: string
   /**
-   * - `error`: the application can't use the collection, or can't read, migrate or index a stored entry.
+   * - `error`: the application can't use the collection, or can't read, migrate, update or index a stored entry.
    * - `warning`: the application fits. But the running release will lose an ability, a newer release may write what this
    *   one can't read, a migration matches nothing, or an index is not built yet.
    */
@@ -39,15 +39,16 @@ const ofIndex = ({ hasServed = false, kind, message }: IndexProblem): Finding =>
 })
 
 /**
- * Returns a finding for each unreadable entry. Such an entry stops the start only of a release that brings a new
- * Schema. If it also stopped a restart or a rollback, one entry would cost all requests.
+ * Returns a finding for each bad entry. An unreadable one stops the start only of a release that brings a new Schema.
+ * If it also stopped a restart or a rollback, one entry would cost all requests. A readable one stops no start: a
+ * rollback to a release that has never written looks like a release that drops a field.
  */
 const ofEntries = (base: Collection<any>, { comparison }: Findings, maxEntries: number) =>
-  Effect.map(unreadableEntries(base, maxEntries), (errors) =>
-    errors.map((each): Finding => {
+  Effect.map(badEntries(base, maxEntries), (entries) =>
+    entries.map(({ error: each, isReadable }): Finding => {
       if (each.reason._tag === "SchemaMismatch") return error(each)
       const isOfNewerRelease = each.reason._tag === "Undecodable" && each.reason.newerSchema !== undefined
-      return { ...error(each), allowsStart: comparison.isRegistered || isOfNewerRelease }
+      return { ...error(each), allowsStart: isReadable || comparison.isRegistered || isOfNewerRelease }
     })
   )
 

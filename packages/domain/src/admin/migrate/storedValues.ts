@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
-import type { Collection } from "../../data/collections/base/Collection.ts"
+import type { Collection, Examiner } from "../../data/collections/base/Collection.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { readPage, type ValuePlaces } from "../../data/schema/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
@@ -33,18 +33,18 @@ export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item
     )
   )
 
-/** Returns for each cell whether this process sees all of it, or why the process can't read or migrate it. */
+/** Returns for each cell what its `Examiner` says, or why this process can't read or migrate it. */
 export const examineAll = (
   base: Collection<any>,
   tx: TxView,
   items: ReadonlyArray<Item>
-): ReadonlyArray<Result.Result<boolean, StoreError>> => {
+): ReadonlyArray<Result.Result<ReturnType<Examiner>, StoreError>> => {
   const examine = base.examiner(tx)
   const checkKey = base.removal?.().checkKey
   return base.values.convertAll(items, (item) => {
     try {
       checkKey?.(item.key)
-      return Result.succeed(base.registration.places.tagIn(item) === 0 || examine(item))
+      return Result.succeed(base.registration.places.tagIn(item) === 0 ? undefined : examine(item))
     } catch (error) {
       if (StoreError.is(error) && valueErrors.includes(error.reason._tag)) return Result.fail(error)
       throw error

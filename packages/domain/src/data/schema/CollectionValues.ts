@@ -52,8 +52,13 @@ import { addWriteFence } from "../../stm/run/writeFences.ts"
  */
 export type Migrates = "onWhole" | "onRewrite"
 
-/** One run of a migration. `again` runs it on another copy of the old value. */
+/**
+ * One read of an old value, which ran a migration or may have filled in a default. `again` repeats that on another copy
+ * of the value, and may throw `NeedsEffect`. `codec` is that of the result.
+ */
 export interface Conversion {
+  readonly by: "migration" | "default"
+  readonly codec: Codec<any>
   readonly key: Key
   readonly result: unknown
   readonly again: () => unknown
@@ -321,15 +326,28 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Checks a value, and returns whether this process sees all of it. Throws `StoreError`: `Undecodable` if it can't
-   * read the value, and `InvalidInput` if it can't store what a migration makes of it.
+   * Checks a value, and returns the error that an update of it would get, if any. Throws `StoreError`: `Undecodable` if
+   * this process can't read the value, and `InvalidInput` if it can't store what a migration makes of it.
    */
-  examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): boolean {
-    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    // The results of these calls are not needed. They throw if the value can't be read or stored.
-    if (reading?.how === "migrate" && this.migrates !== "onWhole") this.knownPart(tx, value, key, codec)
-    else this.decodeByReading(tx, reading, value, key, codec)
-    return this.lossOf(tx, value, key, codec) === undefined
+  examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): StoreError | undefined {
+    const number = schemaNumberOf(value.bytes)
+    const reading = this.readingOf(tx, number)
+    if (reading?.how === "migrate" && this.migrates !== "onWhole") {
+      // The result is not needed. The call throws if the value can't be converted or stored.
+      this.knownPart(tx, value, key, codec)
+      return this.lossOf(tx, value, key, codec)?.()
+    }
+    const result = this.rememberFor(value, key, () => this.decodeByReading(tx, reading, value, key, codec))
+    // A value of this process's own schema was stored with its defaults.
+    if (number !== this.registration.schemasIn(tx.store).number && reading?.how !== "adopted")
+      this.onConversion?.({ by: "default", codec, key, result, again: () => codec.decode(new Value(value.bytes), key) })
+    try {
+      this.encodeAs(0, result, key, codec)
+    } catch (error) {
+      if (StoreError.is(error) && error.reason._tag === "InvalidInput") return doesNotEncode(key, error)
+      throw error
+    }
+    return this.lossOf(tx, value, key, codec)?.()
   }
 
   /**
@@ -402,7 +420,7 @@ export class CollectionValues<A> {
     own.checkMigrated(migrated, key)
     const changed = kept.find((name) => !isStoredAlike(untouched, codec, migrated, own, name))
     if (changed !== undefined) throw changesKeptField(key, changed)
-    this.onConversion?.({ key, result: migrated, again: () => up(untouched) })
+    this.onConversion?.({ by: "migration", codec: own, key, result: migrated, again: () => up(untouched) })
     return migrated as A
   }
 
@@ -451,6 +469,12 @@ export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
     throw error
   }
 }
+
+const doesNotEncode = (key: Key, { reason }: StoreError): StoreError =>
+  undecodable(
+    `The value of ${formatEntry(key)} can be read, but not written back. Correct the Schema, or overwrite the value. An update fails with: ${reason.message}`,
+    { key: format(key) }
+  )
 
 const changesKeptField = (key: Key, field: string): StoreError =>
   undecodable(

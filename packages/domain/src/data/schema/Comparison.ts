@@ -28,7 +28,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
-import { type Shape, versionOf } from "../../core/values/Shape.ts"
+import { keptFields, type Shape, versionOf, withVersion } from "../../core/values/Shape.ts"
 import { describe, differences } from "../../core/values/ShapeDifference.ts"
 import type { PreparedMigration } from "./Migration.ts"
 import { newerReader, type ValueReader } from "./newerValues.ts"
@@ -513,7 +513,7 @@ export class Comparison {
     const advice =
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
-        : "Give a migration exactly the old Schema, or add another one for it"
+        : "Add another migration, from the Schema that this store has. Keep the others, because a store that has missed no release may need them. Only if one was meant for these values, give it exactly their Schema"
     const message = `${this.incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
@@ -567,8 +567,23 @@ export class Comparison {
       if (ShapeOrder.isSame(migration.shape, description.value!)) return []
       const details = others.map((each) => this.unmatched(each, migration)).join("")
       const report = `${this.label} has a migration that matches no stored schema.\n${details}`
-      return [{ report, isSuspect: others.some(isReadUnconverted) }]
+      return [{ report, isSuspect: others.some(isReadUnconverted) && !this.isReversal(migration) }]
     })
+  }
+
+  /**
+   * Whether a migration undoes a change that this store has missed: the application's Schema is one in use, apart from
+   * its `storedVersion`.
+   *
+   * That annotation may also announce a new meaning, and the migration may have a wrong `from`. A struct rules that out,
+   * because its fields must keep their values. So does a `from` that would need a migration anyway.
+   */
+  private isReversal(migration: PreparedMigration): boolean {
+    const own = withVersion(this.declared.description.value!, 1)
+    return (
+      this.inUse.some(({ shape }) => ShapeOrder.isSame(withVersion(shape, 1), own)) &&
+      (keptFields(own, own).length > 0 || !ShapeOrder.fits(withVersion(migration.shape, 1), own))
+    )
   }
 
   /** Whether the collection is stored as the kind that the application declares. */
@@ -595,7 +610,8 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, subSch
       "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
       (subSchema === undefined
         ? ". If that release is gone, you can also overwrite or remove the value"
-        : ` to \`${subSchema}Migrations\``),
+        : ` to \`${subSchema}Migrations\``) +
+      ". If this release is the later one, and allows fewer values, add a Migrations.migration from that Schema instead",
     { key: format(key), newerSchema: number }
   )
 

@@ -50,8 +50,8 @@ export interface BackOptions<Later, Current> {
  *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. If `from` is a later Schema, use
  *   `migrationBack`.
  * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
- *   probably wrong, and the error lists the differences. If there are no such values, or once values of the current
- *   Schema are stored, this is only a warning in the log and in `check`.
+ *   wrong, or the store has missed a release and needs a further migration. The error lists the differences. This is
+ *   only a warning if there are no such values, or if the store has the current Schema, apart from `storedVersion`.
  */
 export const migration = <S extends Schema.Constraint, B>(
   from: S,

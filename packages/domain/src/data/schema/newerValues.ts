@@ -153,7 +153,7 @@ export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): 
 
 const wouldLose = (key: Key, number: number, what: string, advice: string): StoreError =>
   undecodable(
-    `The value of ${formatEntry(key)} is of a newer version of the application (schema number ${number}). ${what}. Nothing was written. ${advice}`,
+    `The value of ${formatEntry(key)} was written by another release (schema number ${number}). ${what}. Nothing was written. ${advice}`,
     { key: format(key), newerSchema: number }
   )
 
@@ -164,7 +164,8 @@ export const wouldLoseFields = (key: Key, number: number): StoreError =>
     key,
     number,
     "An update or a move would lose a field that this process does not know",
-    `Use the newer version. ${toDiscard}`
+    "If that release is newer, as during a deploy or after a rollback, update the value with it. " +
+      `If this release has dropped the field, add a Migrations.migration from the Schema that has it. ${toDiscard}`
   )
 
 /** The error for a value that this process reads through a migration back. */

@@ -9,7 +9,7 @@ import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import { stopCopies } from "./copySteps.ts"
 import { drawKind, mapKind } from "./kinds.ts"
-import { Model, readingOf } from "./Model.ts"
+import { Model, readingOf, readingsOf } from "./Model.ts"
 import {
   drawMigrations,
   firstVersion,
@@ -53,6 +53,7 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
     yield* world.deploy({ ...last, back: { from: version, allows } })
   }
   const process = yield* world.deploy({ ...last, version, migrations, back: undefined })
+  if (version.edge === "unpromised") yield* check(world, process)
   // The most happens in a deploy when the previous release meets the first values of the new one.
   const previous = world.processes.findLast(({ release }) => release.version === last.version)
   if (previous === undefined || random.chance(0.4)) return
@@ -141,9 +142,13 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   const { release } = process
   const uniqueKeys = release.index?.unique === true ? indexFields[release.index.field] : () => []
   const keys = world.entries.flatMap(({ ranks }) => [...new Set(uniqueKeys(ranks))])
+  const isWhole = world.entries.every((entry) => readingsOf(release, entry).every(({ isPartial }) => !isPartial))
   const fits = model.admitsWrites(release) && model.promises(release) && new Set(keys).size === keys.length
-  if (error !== undefined && fits) throw new Error(`A false alarm: ${error.message}`)
-  if (error === undefined) yield* world.attempt(process, "values, after the check", process.handle.values, true)
+  if (error !== undefined && fits && isWhole) throw new Error(`A false alarm: ${error.message}`)
+  if (error !== undefined) return
+  yield* world.attempt(process, "values, after the check", process.handle.values, true)
+  // Each update prefers an entry that the release sees only in part.
+  for (let left = Math.min(3, model.entries.size); left > 0; left--) yield* valueSteps.update(world, process, true)
 })
 
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {

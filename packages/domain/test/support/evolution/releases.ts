@@ -4,7 +4,7 @@ import * as Schema from "effect/Schema"
 import { fits, isSame } from "../../../src/core/values/ShapeOrder.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
 import { Prng } from "../../../testing/Prng.ts"
-import { drawAllowedChange, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
+import { drawAllowedChange, drawNarrowing, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
 import { exactText } from "../schemas/exactText.ts"
 import { build, type Built, drawPlan, drawStruct, fieldNames, formatPlan, leaf, type Plan } from "../schemas/Plan.ts"
 
@@ -194,8 +194,10 @@ export const nextVersion = (random: Prng, last: Version, root: Root): Version | 
     root === "key" ? "allowed" : random.pick(["allowed", "allowed", "migrated", "migrated", "unpromised"] as const)
   const draw = how === "allowed" || (how === "migrated" && random.chance(0.5)) ? drawAllowedChange : drawOtherChange
   const prefersLiteral = root === "key" || (how === "allowed" && random.chance(0.4))
+  const narrows = how === "unpromised" && random.chance(0.5)
+  const preferred = prefersLiteral ? drawNewLiteral : narrows ? drawNarrowing : undefined
   for (let attempt = 0; attempt < 6; attempt++) {
-    const change = (prefersLiteral ? drawNewLiteral(random, last.plan) : undefined) ?? draw(random, last.plan)
+    const change = preferred?.(random, last.plan) ?? draw(random, last.plan)
     if (change === undefined || !keepsRoot(change.plan, last, root)) continue
     // In a document, that needs a migration if the field is an object that may be empty.
     if (how === "allowed" && root === "document" && change.kind === "field becomes optionalKey") continue

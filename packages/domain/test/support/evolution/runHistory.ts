@@ -34,7 +34,7 @@ const weights: Record<keyof typeof steps, number> = {
   deleteMigrations: 1,
   restart: 3,
   migrate: 5,
-  check: 1,
+  check: 2,
   dropIndexes: 1,
   move: 3,
   drop: 1

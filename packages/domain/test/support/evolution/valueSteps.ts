@@ -31,20 +31,20 @@ export const drawEntry = ({ random }: World, { release: { version } }: Process, 
 const attemptWrite = Effect.fnUntraced(function* (
   world: World,
   process: Process,
-  write: { readonly text: string; readonly key: string; readonly ranks: Ranks; readonly isPromised: boolean },
+  write: { readonly text: string; readonly key: string; readonly ranks: Ranks; readonly isPromised: boolean; readonly isChecked?: boolean },
   operation: Operation<unknown>
 ): Effect.fn.Return<Result.Result<unknown, StoreError>> {
   const { model } = world
   const { release } = process
-  const { key, ranks, text } = write
-  const isPromised = write.isPromised && model.admitsWrites(release)
+  const { isChecked = false, key, ranks, text } = write
+  const isPromised = isChecked || (write.isPromised && model.admitsWrites(release))
   if (release.index?.unique !== true) return yield* world.attempt(process, text, operation, isPromised)
   const ranksOf = indexFields[release.index.field]
   const others = world.entries.filter((entry) => entry.key !== key)
   const taken = ranksOf(ranks).filter((rank) => others.some((entry) => ranksOf(entry.ranks).includes(rank)))
   const before = model.entries.get(key)
   const allowed = taken.length > 0 ? ["NotUnique"] : []
-  const result = yield* world.attempt(process, text, operation, isPromised && model.promises(release, others), allowed)
+  const result = yield* world.attempt(process, text, operation, isChecked || (isPromised && model.promises(release, others)), allowed)
   if (Result.isSuccess(result) && taken.some((rank) => before === undefined || !ranksOf(before.ranks).includes(rank))) {
     throw new Error("The unique index has accepted a duplicate")
   }
@@ -100,9 +100,9 @@ const countOutcome = (world: World, readings: ReadonlyArray<Reading>, what: stri
 
 /**
  * Replaces a value that it has read, by a new one or by itself: in place, or by taking it and writing it in one
- * transaction. Nothing of a newer release's value may get lost.
+ * transaction. Nothing of a newer release's value may get lost. `isChecked` says that `check` has just passed.
  */
-const update = Effect.fnUntraced(function* (world: World, process: Process) {
+const update = Effect.fnUntraced(function* (world: World, process: Process, isChecked = false) {
   const { entries, kind, model, random } = world
   const { handle, release } = process
   const isMove = handle.take !== undefined && (handle.update === undefined || random.chance(0.3))
@@ -119,7 +119,8 @@ const update = Effect.fnUntraced(function* (world: World, process: Process) {
     text: `${verb} ${target.key} to ${next === undefined ? "itself" : exactText(next.value)}`,
     key,
     ranks: (next?.entry ?? target).ranks,
-    isPromised: model.promises(release, [target]) && !isPartial
+    isPromised: model.promises(release, [target]) && !isPartial,
+    isChecked
   }
   let seen: unknown = Symbol("not called")
   const change = (value: unknown) => {

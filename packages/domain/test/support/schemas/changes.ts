@@ -90,6 +90,16 @@ const allowedEdits: Readonly<Record<string, Edit>> = {
 
 const leafOfType = { string: "string", number: "number", boolean: "boolean", bigint: "bigint" } as const
 
+/** Changes after which a release reads some or all of the stored values, although it lacks a migration. */
+const narrowingEdits: Readonly<Record<string, Edit>> = {
+  "optional field removed": ofStruct(({ fields }) => {
+    const gone = fields.findIndex(({ name, presence }) => presence !== "required" && name !== "next")
+    return gone < 0 || fields.length < 2 ? undefined : { fields: fields.toSpliced(gone, 1) }
+  }),
+  "literal removed": (plan) =>
+    plan.t === "literals" && plan.values.length > 1 ? { ...plan, values: plan.values.slice(1) } : undefined
+}
+
 /** Changes that need a migration, always or in some parts of a Schema. */
 const otherEdits: Readonly<Record<string, Edit>> = {
   "new required field": newField(["required"]),
@@ -103,8 +113,7 @@ const otherEdits: Readonly<Record<string, Edit>> = {
   "struct becomes class, or back": ofStruct(({ isClass }) => ({ isClass: isClass !== true })),
   "tag renamed": ofStruct(({ tag }) => (tag === undefined ? undefined : { tag: `${tag}2` })),
   "new literal of another type": newLiteral(false),
-  "literal removed": (plan) =>
-    plan.t === "literals" && plan.values.length > 1 ? { ...plan, values: plan.values.slice(1) } : undefined,
+  "literal removed": narrowingEdits["literal removed"]!,
   "literals become their type": (plan) =>
     plan.t === "literals" ? leaf(leafOfType[typeof plan.values[0] as keyof typeof leafOfType]) : undefined,
   "becomes nullable": (plan) => ({ t: "union", of: [plan, leaf("null")] }),
@@ -187,6 +196,9 @@ export const drawAllowedChange = (random: Prng, plan: Plan): Change | undefined 
 /** Adds a literal to a part that has literals. Returns `undefined` if there is none. */
 export const drawNewLiteral = (random: Prng, plan: Plan): Change | undefined =>
   drawChange(random, plan, { "new literal of the same type": newLiteral(true) })
+
+/** Draws a change that allows fewer values. Returns `undefined` if there is none. */
+export const drawNarrowing = (random: Prng, plan: Plan): Change | undefined => drawChange(random, plan, narrowingEdits)
 
 /** Draws a change that is not promised to work. Most need a migration: `differences` says which. */
 export const drawOtherChange = (random: Prng, plan: Plan): Change | undefined => drawChange(random, plan, otherEdits)

@@ -7,6 +7,12 @@ const figure = (count: number): string => count.toLocaleString("en-US")
 
 const counted = (count: number, one: string, many = `${one}s`): string => `${figure(count)} ${count === 1 ? one : many}`
 
+const withMigration =
+  "Only your application has their migration, so their fields may be missing or mean something else. `Migrations.migrate` rewrites the entries that need it."
+
+const withoutMigration =
+  "Fields that were added since are NULL, even if they have a default. To store it, update each entry in your application: `map.modify(key, (value) => value)`."
+
 const olderSchemas = ({ entries, table }: TableCopy): ReadonlyArray<string> => {
   const current = table.schemas.at(-1)!
   const older = table.schemas.filter((schema) => schema !== current && entries.has(schema.number))
@@ -14,12 +20,10 @@ const olderSchemas = ({ entries, table }: TableCopy): ReadonlyArray<string> => {
   const sum = (counts: ReadonlyArray<number>) => counts.reduce((a, b) => a + b, 0)
   const [count, total] = [sum(older.map(({ number }) => entries.get(number)!)), sum([...entries.values()])]
   const { name } = table.columns.find(({ from }) => from === "schema")!
-  const meaning = older.some(({ needsMigration }) => needsMigration)
-    ? "Only your application has their migration, so their fields may be missing or mean something else"
-    : "Fields that were added since are NULL"
+  const advice = new Set(older.map(({ needsMigration }) => (needsMigration ? withMigration : withoutMigration)))
   return [
-    `${table.name} has ${figure(count)} of ${counted(total, "entry", "entries")} in an older Schema. The table has them as they are stored. ${meaning}. ` +
-      `\`${name} = ${current.number}\` selects the others, and \`Migrations.migrate\` rewrites them.`
+    `${table.name} has ${figure(count)} of ${counted(total, "entry", "entries")} in an older Schema. The table has them as they are stored. ${[...advice].join(" ")} ` +
+      `\`${name} = ${current.number}\` selects the others.`
   ]
 }
 

@@ -94,8 +94,11 @@ export interface Hooks {
   readonly removal?: (() => Removal) | undefined
 }
 
-/** Returns whether this process sees all of the value in a cell. Throws as `CollectionValues.examine` does. */
-export type Examiner = (item: Item) => boolean
+/**
+ * Returns and throws as `CollectionValues.examine` does. `"unknown"` is for a cell that this process skips, and that its
+ * updates leave as it is.
+ */
+export type Examiner = (item: Item) => StoreError | "unknown" | undefined
 
 /** How items are removed without decoding them. */
 export interface Removal {

@@ -179,6 +179,7 @@ class Impl<A> implements DDoc<A, any> {
         const old = handleOf(new DocNode(from.ast))
         return (cells) => old.#join(cells, (codec, value, key) => base.values.decodeIgnoringSchema(codec, value, key))
       },
+      defaultsOf: node.hasDefault ? (cells) => handleOf(node).#join(cells, () => null) : undefined,
       codecAt: (key) => handleOf(node).#leafAt(key)?.cell.codec,
       split: (tx, value) => handleOf(node).#encode(tx, value)
     })

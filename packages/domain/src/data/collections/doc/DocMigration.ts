@@ -26,6 +26,8 @@ import type { Collection, Examiner } from "../base/Collection.ts"
 export interface Division {
   /** Makes a function that decodes an object of an old Schema from its cells. */
   readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
+  /** Set if the Schema has defaults. Builds the object with those that it needs, and `null` for each stored leaf. */
+  readonly defaultsOf: ((cells: ReadonlyArray<Item>) => unknown) | undefined
   /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
   readonly codecAt: (key: Key) => Codec<any> | undefined
   /** Encodes the parts of an object of the current Schema. */
@@ -73,11 +75,21 @@ export class DocMigration {
     const migration = tryRead(() => this.migration(tx))
     return ({ key, value }) => {
       const converted = Result.getOrThrow(migration)
-      if (converted !== undefined) return converted.loss === undefined
-      if (key === this.marker) return true
+      if (converted !== undefined) return converted.loss?.()
+      if (key === this.marker) return void this.examineDefaults(tx)
       const codec = this.division.codecAt(key)
-      return codec !== undefined && this.base.values.examine(tx, value, key, codec)
+      return codec === undefined ? "unknown" : this.base.values.examine(tx, value, key, codec)
     }
+  }
+
+  /** A leaf that gets its default has no cell, so `Migrations.check` would not meet it. */
+  private examineDefaults(tx: TxView): void {
+    const { codec, items, values } = this.base
+    const { defaultsOf } = this.division
+    if (defaultsOf === undefined || values.onConversion === undefined) return
+    const cells = tx.range({ start: items, end: prefixEnd(items) })
+    const again = () => defaultsOf(cells)
+    values.onConversion({ by: "default", codec: codec!, key: items, result: again(), again })
   }
 
   private get hasMigrations(): boolean {

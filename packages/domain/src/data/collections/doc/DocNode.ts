@@ -70,6 +70,13 @@ export class DocNode {
     return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
   }
 
+  /** Whether a required leaf in this part may lack its cell. */
+  get hasDefault(): boolean {
+    return (
+      this.inStruct !== undefined || this.entry?.hasDefault === true || [...this.fields.values()].some((field) => field.hasDefault)
+    )
+  }
+
   /** Whether the Schema stores this value of a required leaf by leaving it out. */
   isLeftOut(value: unknown): boolean {
     const written = this.inStruct && Schema.encodeUnknownExit(this.inStruct)({ field: value })

@@ -1,0 +1,146 @@
+/** If `check` passes, the release can update each entry. Also for defaults, and for stores that have missed releases. */
+import { assert, it } from "@effect/vitest"
+import { DateTime, Effect, Layer, Logger, Option, Schema, SchemaGetter } from "effect"
+import { DDoc, DJobs, DMap, DQueue, DRef, Migrations, Store } from "../../src/index.ts"
+import { fails, gives } from "../support/collections/migrationLaws.ts"
+
+type Any = Schema.Codec<any, any>
+
+const [key, text] = [Schema.Int, Schema.String]
+const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
+
+const mapOf = (value: Any, ...migrations: Array<Migrations.Migration<any, any>>) =>
+  DMap.make("map", { key, value, migrations })
+
+const errorsOf = <C extends { readonly name: string }>(collection: C) =>
+  Effect.map(Migrations.check([collection]), (all) =>
+    all.flatMap(({ message, severity }) => (severity === "error" ? [message] : []))
+  )
+
+const start = <C extends { readonly name: string }>(collection: C) =>
+  Effect.scoped(Layer.build(Migrations.layerCheck([collection])))
+
+const Named = Schema.Struct({ name: text })
+const Noted = Schema.Struct({ name: text, note: Schema.optionalKey(text) })
+const noted = { name: "Ada", note: "" }
+const rename = (user: object) => ({ ...user, name: "Eve" })
+const dropNote = Migrations.migration(Noted, ({ name }) => ({ name }))
+
+for (const written of ["never", "before", "after"]) {
+  it.effect(`check reports a dropped optional field, and its advice works (that Schema wrote: ${written})`, () =>
+    Effect.gen(function* () {
+      if (written === "before") yield* mapOf(Named).set(0, { name: "Bob" })
+      yield* mapOf(Noted).set(1, noted)
+      yield* mapOf(Noted).set(2, { name: "Cy" })
+      if (written === "after") yield* mapOf(Named).set(0, { name: "Bob" })
+      const [error, ...others] = yield* errorsOf(mapOf(Named))
+      assert.match(error!, /key 1\b.*rollback.*has dropped the field, add a Migrations\.migration /)
+      assert.isEmpty(others)
+      yield* start(mapOf(Named))
+      yield* fails(mapOf(Named).modify(1, rename), "Undecodable", /rollback.*has dropped the field/)
+
+      if (written === "before") assert.match((yield* errorsOf(mapOf(Named, dropNote))).join(), /storedVersion: 2/)
+      const mended = mapOf(written === "before" ? Named.annotate({ storedVersion: 2 }) : Named, dropNote)
+      yield* gives(errorsOf(mended), [])
+      yield* gives(mended.modify(1, rename), Option.some({ name: "Eve" }))
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("check reports a dropped field in each kind, except in a document, whose updates keep it", () =>
+  Effect.gen(function* () {
+    yield* DRef.make("ref", { value: Noted, initial: noted }).set(noted)
+    yield* DQueue.make("queue", { value: Noted }).offer(noted)
+    yield* DJobs.make("jobs", { value: Noted }).add(noted)
+    yield* DDoc.make("doc", { value: Noted, initial: noted }).set(noted)
+    const [value, initial] = [Named, { name: "" }]
+    assert.lengthOf(yield* errorsOf(DRef.make("ref", { value, initial })), 1)
+    assert.lengthOf(yield* errorsOf(DQueue.make("queue", { value })), 1)
+    assert.lengthOf(yield* errorsOf(DJobs.make("jobs", { value })), 1)
+    const doc = DDoc.make("doc", { value, initial })
+    yield* gives(errorsOf(doc), [])
+    yield* doc.update(rename)
+  }).pipe(inMemory)
+)
+
+it.effect("check reports a value that a migration back can't update, or that does not encode", () =>
+  Effect.gen(function* () {
+    yield* mapOf(text).set(0, "1")
+    assert.match((yield* errorsOf(mapOf(key, Migrations.migrationBack(text, Number)))).join(), /would lose/)
+    yield* gives(errorsOf(mapOf(key, Migrations.migrationBack(text, Number, { up: String }))), [])
+
+    yield* Migrations.drop("map")
+    const decode = SchemaGetter.transform((stored: string) => Number(stored))
+    yield* mapOf(text.pipe(Schema.decodeTo(key, { decode, encode: SchemaGetter.transform(String) }))).set(0, 1)
+    const readOnly = mapOf(text.pipe(Schema.decodeTo(key, { decode, encode: SchemaGetter.forbidden(() => "no") })))
+    assert.match((yield* errorsOf(readOnly)).join(), /can be read, but not written back/)
+    yield* start(readOnly)
+  }).pipe(inMemory)
+)
+
+it.effect("entries that can't be updated don't hide one that stops the start", () =>
+  Effect.gen(function* () {
+    const Short = text.check(Schema.makeFilter((name) => name.length < 4))
+    const Any = text.check(Schema.makeFilter(() => true))
+    const before = mapOf(Schema.Struct({ ...Noted.fields, name: Any }))
+    yield* before.setMany(Array.from({ length: 20 }, (_, id) => [id, noted]))
+    yield* before.set(20, { name: "Barbara" })
+    const after = mapOf(Schema.Struct({ name: Short }))
+    assert.lengthOf(yield* errorsOf(after), 11)
+    yield* fails(start(after), "SchemaMismatch", /key 20\b/)
+  }).pipe(inMemory)
+)
+
+const defaults = {
+  constant: Effect.succeed("free"),
+  "constant that suspends": Effect.as(Effect.sync(() => 0), "free"),
+  token: Effect.sync(() => crypto.randomUUID()),
+  time: Effect.map(DateTime.now, DateTime.formatIso)
+}
+
+for (const [name, fallback] of Object.entries(defaults)) {
+  it.live(`check refuses only a default that gives two results: a ${name}`, () =>
+    Effect.gen(function* () {
+      const plan = text.pipe(Schema.withDecodingDefaultKey(fallback))
+      const Planned = Schema.Struct({ name: text, plan })
+      const user = { name: "Ada" }
+      yield* mapOf(Schema.Array(Named)).set(0, [user])
+      yield* DJobs.make("jobs", { value: Named }).add(user)
+      yield* DDoc.make("doc", { value: Schema.Record(text, Named), initial: {} }).set({ user })
+      const map = mapOf(Schema.Array(Planned))
+      const doc = DDoc.make("doc", { value: Schema.Record(text, Planned), initial: {} })
+      for (const collection of [map, doc, DJobs.make("jobs", { value: Planned })]) {
+        const errors = yield* errorsOf(collection)
+        if (name.startsWith("constant")) assert.isEmpty(errors)
+        else assert.match(errors.join(), /A default .* another result each time/, collection.name)
+      }
+      // A default that no entry needs is harmless.
+      yield* map.modify(0, (users) => users)
+      yield* doc.set(yield* doc.get)
+      yield* gives(errorsOf(map), [])
+      yield* gives(errorsOf(doc), [])
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("a store that has missed a change and its reversal opens, also with still older values", () =>
+  Effect.gen(function* () {
+    yield* mapOf(Named).set(0, { name: "Bob" })
+    yield* mapOf(Noted).set(1, noted)
+    const Between = Schema.Struct({ ...Noted.fields, isBlurred: Schema.Boolean })
+    const reversal = Migrations.migration(Between, ({ isBlurred: _, ...user }) => user)
+    const last = mapOf(Noted.annotate({ storedVersion: 2 }), reversal)
+    yield* gives(errorsOf(last), [])
+    yield* gives(last.values(), [{ name: "Bob" }, noted])
+  }).pipe(inMemory)
+)
+
+it.effect("a new meaning of a number with a wrong `from` is not taken for a reversal", () =>
+  Effect.gen(function* () {
+    yield* mapOf(Schema.Number).set(0, 1)
+    const Cents = Schema.Number.annotate({ storedVersion: 2 })
+    const toCents = Migrations.migration(Schema.Finite, (euros) => euros * 100)
+    yield* fails(mapOf(Cents, toCents).get(0), "SchemaMismatch", /matches no stored schema/)
+    yield* gives(mapOf(Cents, Migrations.migration(text, Number)).values(), [1])
+  }).pipe(inMemory)
+)
