@@ -42,7 +42,8 @@ for (const written of ["never", "before", "after"]) {
       if (written === "before") assert.match((yield* errorsOf(mapOf(Named, dropNote))).join(), /storedVersion: 2/)
       const mended = mapOf(written === "before" ? Named.annotate({ storedVersion: 2 }) : Named, dropNote)
       yield* gives(errorsOf(mended), [])
-      yield* gives(mended.modify(1, rename), Option.some({ name: "Eve" }))
+      yield* mended.modify(1, rename)
+      yield* gives(mended.get(1), Option.some({ name: "Eve" }))
     }).pipe(inMemory)
   )
 }
@@ -93,7 +94,10 @@ it.effect("entries that can't be updated don't hide one that stops the start", (
 
 const defaults = {
   constant: Effect.succeed("free"),
-  "constant that suspends": Effect.as(Effect.sync(() => 0), "free"),
+  "constant that suspends": Effect.as(
+    Effect.sync(() => 0),
+    "free"
+  ),
   token: Effect.sync(() => crypto.randomUUID()),
   time: Effect.map(DateTime.now, DateTime.formatIso)
 }

@@ -42,7 +42,10 @@ export const badEntries = Effect.fnUntraced(function* (
         base.values.onConversion = undefined
       }
     }
-    return Effect.zipWith(base.operation("check", first, opening), second.errors, (entries, errors) => [...entries, ...errors.map(unreadable)])
+    return Effect.zipWith(base.operation("check", first, opening), second.errors, (entries, errors) => [
+      ...entries,
+      ...errors.map(unreadable)
+    ])
   }
   let [count, readable, others] = [0, 0, 0]
   return yield* pagesOf(base).pipe(

@@ -31,7 +31,8 @@ import { examineAll, pagesOf, rewriteChosen, spansOf } from "./storedValues.ts"
 
 type Work<A> = Effect.Effect<A, StoreError, any>
 
-const isComplete = (result: Result.Result<unknown, StoreError>): boolean => Result.isSuccess(result) && result.success === undefined
+const isComplete = (result: Result.Result<unknown, StoreError>): boolean =>
+  Result.isSuccess(result) && result.success === undefined
 
 /** This step of one call of `migrate`. */
 export class Retirement {

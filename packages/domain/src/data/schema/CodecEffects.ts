@@ -19,7 +19,8 @@ import { type Codec, NeedsEffect, undecodableValue } from "./Codec.ts"
 
 /** What a codec returned when it ran as an effect. */
 class CodecResults {
-  readonly encoded = new Map<unknown, unknown>()
+  /** Encoded forms by their input. A failure says why the input does not fit. */
+  readonly encoded = new Map<unknown, Result.Result<unknown, string>>()
   /** Decoded values by their bytes. A failure says why the bytes do not decode. */
   readonly decoded = new Map<string, Result.Result<unknown, string>>()
 }
@@ -105,13 +106,15 @@ export class CodecEffects {
    */
   encode(codec: Codec<any>, input: unknown, schemaNumber: number, key: Key): Value {
     const encoded = this.kept?.of(codec).encoded
-    if (encoded?.has(input) === true) return codec.finishEncode(input, encoded.get(input), schemaNumber, key)
+    const known = encoded?.get(input)
+    if (known?._tag === "Failure") throw codec.refuse(key, known.failure, input)
+    if (known !== undefined) return codec.finishEncode(input, known.success, schemaNumber, key)
     try {
       return codec.encode(input, schemaNumber, key)
     } catch (error) {
       if (!NeedsEffect.is(error) || encoded === undefined) throw error
-      const effect = Effect.mapError(error.effect, ({ message }) => codec.refuse(key, message, input))
-      throw new PendingCodec(Effect.map(effect, (result) => void encoded.set(input, result)))
+      const effect = Effect.mapError(error.effect, ({ message }) => message)
+      throw new PendingCodec(Effect.map(Effect.result(effect), (result) => void encoded.set(input, result)))
     }
   }
 

@@ -31,7 +31,13 @@ export const drawEntry = ({ random }: World, { release: { version } }: Process, 
 const attemptWrite = Effect.fnUntraced(function* (
   world: World,
   process: Process,
-  write: { readonly text: string; readonly key: string; readonly ranks: Ranks; readonly isPromised: boolean; readonly isChecked?: boolean },
+  write: {
+    readonly text: string
+    readonly key: string
+    readonly ranks: Ranks
+    readonly isPromised: boolean
+    readonly isChecked?: boolean
+  },
   operation: Operation<unknown>
 ): Effect.fn.Return<Result.Result<unknown, StoreError>> {
   const { model } = world
@@ -44,7 +50,13 @@ const attemptWrite = Effect.fnUntraced(function* (
   const taken = ranksOf(ranks).filter((rank) => others.some((entry) => ranksOf(entry.ranks).includes(rank)))
   const before = model.entries.get(key)
   const allowed = taken.length > 0 ? ["NotUnique"] : []
-  const result = yield* world.attempt(process, text, operation, isChecked || (isPromised && model.promises(release, others)), allowed)
+  const result = yield* world.attempt(
+    process,
+    text,
+    operation,
+    isChecked || (isPromised && model.promises(release, others)),
+    allowed
+  )
   if (Result.isSuccess(result) && taken.some((rank) => before === undefined || !ranksOf(before.ranks).includes(rank))) {
     throw new Error("The unique index has accepted a duplicate")
   }

@@ -73,7 +73,9 @@ export class DocNode {
   /** Whether a required leaf in this part may lack its cell. */
   get hasDefault(): boolean {
     return (
-      this.inStruct !== undefined || this.entry?.hasDefault === true || [...this.fields.values()].some((field) => field.hasDefault)
+      this.inStruct !== undefined ||
+      this.entry?.hasDefault === true ||
+      [...this.fields.values()].some((field) => field.hasDefault)
     )
   }
 
