@@ -1,7 +1,7 @@
 /** If `check` passes, the release can update each entry. Also for defaults, and for stores that have missed releases. */
 import { assert, it } from "@effect/vitest"
 import { DateTime, Effect, Layer, Logger, Option, Schema, SchemaGetter } from "effect"
-import { DDoc, DJobs, DMap, DQueue, DRef, Migrations, Store } from "../../src/index.ts"
+import { DDoc, DJobs, DMap, DQueue, DRef, DTopic, Migrations, Store } from "../../src/index.ts"
 import { fails, gives } from "../support/collections/migrationLaws.ts"
 
 type Any = Schema.Codec<any, any>
@@ -48,16 +48,18 @@ for (const written of ["never", "before", "after"]) {
   )
 }
 
-it.effect("check reports a dropped field in each kind, except in a document, whose updates keep it", () =>
+it.effect("check reports a dropped field in each kind, except where no update loses it", () =>
   Effect.gen(function* () {
     yield* DRef.make("ref", { value: Noted, initial: noted }).set(noted)
     yield* DQueue.make("queue", { value: Noted }).offer(noted)
     yield* DJobs.make("jobs", { value: Noted }).add(noted)
     yield* DDoc.make("doc", { value: Noted, initial: noted }).set(noted)
+    yield* DTopic.make("topic", { value: Noted }).publish(noted)
     const [value, initial] = [Named, { name: "" }]
     assert.lengthOf(yield* errorsOf(DRef.make("ref", { value, initial })), 1)
     assert.lengthOf(yield* errorsOf(DQueue.make("queue", { value })), 1)
     assert.lengthOf(yield* errorsOf(DJobs.make("jobs", { value })), 1)
+    yield* gives(errorsOf(DTopic.make("topic", { value })), [])
     const doc = DDoc.make("doc", { value, initial })
     yield* gives(errorsOf(doc), [])
     yield* doc.update(rename)

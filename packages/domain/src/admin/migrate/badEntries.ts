@@ -29,7 +29,7 @@ export const badEntries = Effect.fnUntraced(function* (
   const errorsIn = (tx: TxView, items: ReadonlyArray<Item>) =>
     examineAll(base, tx, items).flatMap((result, i): ReadonlyArray<BadEntry> => {
       const error = Result.merge(result)
-      if (error === undefined || error === "unknown" || isExpiredNow(tx, items[i]!.value)) return []
+      if (error === undefined || error === "kept" || isExpiredNow(tx, items[i]!.value)) return []
       return [{ error, isReadable: Result.isSuccess(result) }]
     })
   const check = (items: ReadonlyArray<Item>) => {

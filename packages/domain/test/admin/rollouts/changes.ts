@@ -32,10 +32,10 @@ const write = (fleet: Fleet, release: Release, id: number, fields: User = {}) =>
   return fleet.script(release, ({ users }) => users.set(id, { ...userOf(release, id, 0), ...fields }))
 }
 
-/** The check passes, and so the release must work: first as a canary, then alone. */
-const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release) {
+/** The check passes, or has just the error `expected`. So the release must work: first as a canary, then alone. */
+const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release, expected = /^$/) {
   fleet.log.push(`deploy ${JSON.stringify(release)}`)
-  assert.equal(yield* check(fleet, release), "")
+  assert.match(yield* check(fleet, release), expected)
   const started = Effect.tap(fleet.start(release), layerCheck)
   const processes = yield* Effect.replicateEffect(started, fleet.random.between(1, 2), { concurrency: "unbounded" })
   yield* fleet.serve([...fleet.serving, ...processes])
@@ -149,7 +149,7 @@ const typo = (isNeeded: boolean) =>
     const [misspelt, next] = [withField(before, `nte${id}`), withField(before, `note${id}`)]
     yield* deploy(fleet, misspelt)
     yield* write(fleet, misspelt, id, isNeeded ? { [`nte${id}`]: "text" } : {})
-    yield* deploy(fleet, before)
+    yield* deploy(fleet, before, isNeeded ? new RegExp(`^.*key ${id}\\b.*would lose a field.*$`) : undefined)
     if (isNeeded) yield* migrate(fleet, before)
     yield* expectError(fleet, next, `nte${id}`)
     if (isNeeded) yield* write(fleet, before, id)

@@ -87,6 +87,8 @@ export interface Hooks {
   readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
   /** Replaces `Collection.examiner`, for a kind whose cells are not plain values of its Schema. */
   readonly examiner?: ((tx: TxView) => Examiner) | undefined
+  /** Set if no operation updates or moves a value, as with the messages of a topic. */
+  readonly isNeverUpdated?: boolean | undefined
   /**
    * For `Migrations.removeUnreadable`. A kind needs no such hook if its own methods can remove a value without decoding
    * it.
@@ -95,10 +97,10 @@ export interface Hooks {
 }
 
 /**
- * Returns and throws as `CollectionValues.examine` does. `"unknown"` is for a cell that this process skips, and that its
- * updates leave as it is.
+ * Returns and throws as `CollectionValues.examine` does. `"kept"` is for a cell that this process could not write back,
+ * but never needs to: its updates skip the cell, or there are none.
  */
-export type Examiner = (item: Item) => StoreError | "unknown" | undefined
+export type Examiner = (item: Item) => StoreError | "kept" | undefined
 
 /** How items are removed without decoding them. */
 export interface Removal {
@@ -250,7 +252,8 @@ export class Collection<A> {
 
   /** For `Migrations.check` and `migrate`: makes the function that tests stored values in one transaction. */
   examiner(tx: TxView): Examiner {
-    return this.hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
+    const examine = this.hooks.examiner?.(tx) ?? (({ key, value }: Item) => this.values.examine(tx, value, key))
+    return this.hooks.isNeverUpdated === true ? (item) => examine(item) && "kept" : examine
   }
 
   /**

@@ -78,7 +78,7 @@ export class DocMigration {
       if (converted !== undefined) return converted.loss?.()
       if (key === this.marker) return void this.examineDefaults(tx)
       const codec = this.division.codecAt(key)
-      return codec === undefined ? "unknown" : this.base.values.examine(tx, value, key, codec)
+      return codec === undefined ? "kept" : this.base.values.examine(tx, value, key, codec)
     }
   }
 

@@ -252,7 +252,10 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   // An eviction skips the messages that expire later than a message published now would (`Retention.ts`). So it needs
   // the handle's time to live.
   const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }) }
-  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
+  const base = new Collection<S["Type"]>(
+    { ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) },
+    { ...hooks, isNeverUpdated: true }
+  )
   const retention = new Retention(base)
   return withDescription(new Impl<S["Type"]>(base, retention), { kind: "DTopic", base, store, value })
 }

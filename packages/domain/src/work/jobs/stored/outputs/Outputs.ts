@@ -79,6 +79,7 @@ class TypedOutputs<A> implements Outputs<A> {
       { name, kind: "DJobs", store, value: this.codec, migrations, subSchema },
       {
         prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
+        isNeverUpdated: kind !== "checkpoint",
         examiner: (tx) => (item) =>
           this.subSchema.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
       }
