@@ -54,7 +54,7 @@ export const badEntries = Effect.fnUntraced(function* (
     Stream.mapEffect(check),
     Stream.flattenIterable,
     // All cells of a document fail with the same error.
-    Stream.changesWith((a, b) => a.error.reason.message === b.error.reason.message),
+    Stream.changesWith((a, b) => a.error === b.error),
     // A readable entry does not stop a start, so such entries must not end the search for one that does.
     Stream.filter(({ isReadable }) => !isReadable || ++readable <= maxListedEntries),
     Stream.takeUntil(({ isReadable }) => !isReadable && ++others === maxListedEntries),

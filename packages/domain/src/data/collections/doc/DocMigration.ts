@@ -73,9 +73,10 @@ export class DocMigration {
   /** `Hooks.examiner` of the object. */
   examiner(tx: TxView): Examiner {
     const migration = tryRead(() => this.migration(tx))
+    const loss = Result.getOrUndefined(migration)?.loss?.()
     return ({ key, value }) => {
       const converted = Result.getOrThrow(migration)
-      if (converted !== undefined) return converted.loss?.()
+      if (converted !== undefined) return loss
       if (key === this.marker) return void this.examineDefaults(tx)
       const codec = this.division.codecAt(key)
       return codec === undefined ? "kept" : this.base.values.examine(tx, value, key, codec)

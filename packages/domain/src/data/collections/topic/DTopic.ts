@@ -251,11 +251,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { store, timeToLive = "7 days", value } = options
   // An eviction skips the messages that expire later than a message published now would (`Retention.ts`). So it needs
   // the handle's time to live.
-  const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }) }
-  const base = new Collection<S["Type"]>(
-    { ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) },
-    { ...hooks, isNeverUpdated: true }
-  )
+  const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }), isNeverUpdated: true }
+  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
   const retention = new Retention(base)
   return withDescription(new Impl<S["Type"]>(base, retention), { kind: "DTopic", base, store, value })
 }
