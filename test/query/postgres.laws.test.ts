@@ -22,6 +22,8 @@ const Order = Schema.Struct({
   n: Schema.Int,
   big: Schema.BigInt,
   price: Schema.BigDecimal,
+  units: Schema.BigDecimal,
+  rate: Schema.NullOr(Schema.BigDecimal),
   weight: Schema.Number,
   paid: Schema.Boolean,
   placed: Schema.Date,
@@ -34,7 +36,8 @@ const Order = Schema.Struct({
 
 const schema = `CREATE TYPE parcel AS (city text, packed timestamptz, fee numeric);
   CREATE TABLE orders (key int, name text COLLATE "C", n int, big bigint, price numeric, weight float8, paid boolean,
-    placed timestamptz, due timestamptz, sent timestamptz, note text COLLATE "C", tags text[], box parcel)`
+    placed timestamptz, due timestamptz, sent timestamptz, note text COLLATE "C", tags text[], box parcel,
+    units numeric, rate numeric)`
 
 const generate = (random: Prng) =>
   Array.from({ length: 300 }, (): typeof Order.Type => {
@@ -46,6 +49,8 @@ const generate = (random: Prng) =>
       n: random.below(40) - 10,
       big: 2n ** 53n + BigInt(random.below(1000)),
       price: money(),
+      units: BigDecimal.make(BigInt(random.below(50)), 0),
+      rate: random.chance(0.3) ? null : BigDecimal.make(BigInt(random.below(10_000_000)), 7),
       weight: random.below(4000) / 16,
       paid: random.chance(0.6),
       placed: new Date(time),
@@ -113,6 +118,10 @@ const groups = [
   "(placed AT TIME ZONE 'America/New_York')::date",
   "due + interval '1 month'",
   "to_char(placed, 'YYYY-MM')",
+  "ceil(extract(month FROM placed) / 3)",
+  "extract(hour FROM placed) + extract(minute FROM placed) / 60",
+  "extract(year FROM placed) || '-' || extract(month FROM placed)",
+  "array_length(tags, 1)",
   "n % 3",
   "round(price, -2)",
   "upper(name) || length(name)",
@@ -135,48 +144,102 @@ const questions = [
   "SELECT n FROM orders WHERE paid EXCEPT SELECT n FROM orders WHERE sent IS NULL ORDER BY 1"
 ]
 
+/** Returns a question that mixes decimals of four scales with integers, sums and literals. */
+const mixedQuestion = (random: Prng): string => {
+  const anyOf = <A>(...all: ReadonlyArray<A>) => all[random.below(all.length)]!
+  const literal = () => anyOf("0", "7", "0.00", "0.5", "7.49", "-0.125", "0.000000001")
+  const column = () => anyOf("price", "units", "rate", "(box).fee", "n")
+  const mix = (leaf: () => string, depth: number): string => {
+    if (depth === 0) return leaf()
+    const part = () => (random.chance(0.25) ? literal() : mix(leaf, random.below(depth)))
+    const [a, b] = [mix(leaf, depth - 1), part()]
+    return anyOf(
+      `(${a} ${anyOf("+", "-", "*")} ${b})`,
+      `(${a} % ${anyOf("7", "0.3")})`,
+      `${anyOf("coalesce", "greatest", "least", "nullif")}(${anyOf(`${a}, ${b}`, `${b}, ${a}`)})`,
+      `CASE WHEN ${part()} ${anyOf("<", "=", ">=")} ${part()} THEN ${a} ELSE ${b} END`,
+      `CASE WHEN ${a} ${anyOf(`IN (${b}, ${part()})`, `BETWEEN ${b} AND ${part()}`)} THEN 1 ELSE 0.5 END`,
+      `(ARRAY[${a}, ${b}])[${anyOf(1, 2)}]`
+    )
+  }
+  const ofRow = () => mix(column, 1 + random.below(2))
+  const ofGroup = () => mix(() => `${anyOf("sum", "sum", "max")}(${mix(column, random.below(2))})`, random.below(3))
+  return anyOf(
+    `SELECT ${ofRow()} FROM orders ORDER BY key`,
+    `SELECT ${ofGroup()} FROM orders GROUP BY name ORDER BY name`,
+    `SELECT ${ofRow()} FROM orders UNION SELECT ${ofRow()} FROM orders ORDER BY 1`,
+    `SELECT ${ofGroup()} FROM orders UNION ALL SELECT ${ofGroup()} FROM orders ORDER BY 1`,
+    `SELECT count(*) FROM orders WHERE ${ofRow()} IN (SELECT ${ofGroup()} FROM orders GROUP BY key)`
+  )
+}
+
+/** Returns all digits of a number, without zeros at the end of its fraction. */
+const exactly = (value: unknown) =>
+  value === null ? null : BigDecimal.format(BigDecimal.fromStringUnsafe(String(value as number)))
+
 /** A number that a double can't hold exactly keeps all its digits. Others are compared to 12 digits. */
 const comparable = (value: unknown): unknown => {
   const text = typeof value === "boolean" ? String(value)[0]! : typeof value === "number" ? String(value) : value
   return typeof text === "string" && /^-?\d{1,15}(\.\d+)?$/.test(text) ? Number(text).toPrecision(12) : text
 }
 
+/** Gives both systems the same records. Returns a function that compares their answers, and returns the refusals. */
+const bothWithOrders = async (url: string) => {
+  const directory = temporaryDirectory("query", true)
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+  const [path, records] = [join(directory, "orders.weft"), generate(new Prng(seed))]
+  const fill = DMap.make("orders", { key: Schema.Int, value: Order }).setMany([...records.entries()])
+  await Effect.runPromise(Effect.provide(fill, Store.layer(FileBackend.layer({ path }))))
+  const client = new Client({ connectionString: url, types: { getTypeParser: () => String } })
+  await client.connect()
+  onTestFinished(() => client.end())
+  // The transaction never commits, so each test has its own table.
+  await client.query(`BEGIN; SET TimeZone = 'UTC'; ${schema}`)
+  const json = JSON.stringify(
+    records.map(({ big, box, price, rate, units, ...rest }, key) => {
+      const { format } = BigDecimal
+      const numbers = { big: String(big), price: format(price), rate: rate && format(rate), units: format(units) }
+      return { ...rest, ...numbers, key, box: { ...box, fee: format(box.fee) } }
+    })
+  )
+  await client.query("INSERT INTO orders SELECT * FROM json_populate_recordset(NULL::orders, $1)", [json])
+  return async (all: ReadonlyArray<string>, zone: string, normalize: (value: unknown) => unknown) => {
+    const options = { env: { ...process.env, TZ: zone }, maxBuffer: 100_000_000 }
+    const { stdout } = await promisify(execFile)(process.execPath, [program, `file:${path}`, ...all], options)
+    const results: ReadonlyArray<Result> = JSON.parse(stdout)
+    const refusals = new Map<string, string>()
+    for (const [i, sql] of all.entries()) {
+      const { errors, exitCode, printed } = results[i]!
+      if (exitCode !== 0) {
+        refusals.set(sql, errors)
+        continue
+      }
+      const { rows } = await client.query({ text: sql, rowMode: "array" })
+      const ours = printed === "" ? [] : printed.split("\n").map((line) => Object.values(JSON.parse(line)))
+      expect
+        .soft([errors, ours.map((row) => row.map(normalize))], `${sql} in ${zone}; replay: WEFT_SEED=${seed}`)
+        .toEqual(["", rows.map((row) => row.map(normalize))])
+    }
+    return refusals
+  }
+}
+
 onPostgres("beside PostgreSQL", ({ url }) => {
   it("each answer is the same, or is refused, in two time zones", { timeout: 600_000 }, async () => {
-    const directory = temporaryDirectory("query", true)
-    onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-    const [path, records] = [join(directory, "orders.weft"), generate(new Prng(seed))]
-    const fill = DMap.make("orders", { key: Schema.Int, value: Order }).setMany([...records.entries()])
-    await Effect.runPromise(Effect.provide(fill, Store.layer(FileBackend.layer({ path }))))
-    const client = new Client({ connectionString: url(), types: { getTypeParser: () => String } })
-    await client.connect()
-    onTestFinished(() => client.end())
-    await client.query(`SET TimeZone = 'UTC'; ${schema}`)
-    const json = JSON.stringify(
-      records.map(({ big, box, price, ...rest }, key) => {
-        const fee = BigDecimal.format(box.fee)
-        return { ...rest, key, big: String(big), price: BigDecimal.format(price), box: { ...box, fee } }
-      })
-    )
-    await client.query("INSERT INTO orders SELECT * FROM json_populate_recordset(NULL::orders, $1)", [json])
+    const compare = await bothWithOrders(url())
     for (const zone of ["America/New_York", "Asia/Kolkata"]) {
-      const env = { ...process.env, TZ: zone }
-      const { stdout } = await promisify(execFile)(process.execPath, [program, `file:${path}`, ...questions], { env })
-      const results: ReadonlyArray<Result> = JSON.parse(stdout)
-      const refused: Array<string> = []
-      for (const [i, sql] of questions.entries()) {
-        const { errors, exitCode, printed } = results[i]!
-        if (exitCode !== 0) {
-          refused.push(sql)
-          continue
-        }
-        const { rows } = await client.query({ text: sql, rowMode: "array" })
-        const ours = printed === "" ? [] : printed.split("\n").map((line) => Object.values(JSON.parse(line)))
-        expect
-          .soft([errors, ours.map((row) => row.map(comparable))], `${sql} in ${zone}; replay: WEFT_SEED=${seed}`)
-          .toEqual(["", rows.map((row) => row.map(comparable))])
-      }
-      expect(refused).toEqual(questions.filter((sql) => /to_char|\/ 0/.test(sql)))
+      const refusals = await compare(questions, zone, comparable)
+      expect([...refusals.keys()]).toEqual(questions.filter((sql) => /to_char|\/ 0/.test(sql)))
     }
+  })
+
+  it("generated expressions of decimals keep each digit, or are refused", { timeout: 600_000 }, async () => {
+    const [compare, random] = [await bothWithOrders(url()), new Prng(seed)]
+    const mixed = Array.from({ length: 250 }, () => mixedQuestion(random))
+    const refusals = await compare(mixed, "UTC", exactly)
+    const replay = `replay: WEFT_SEED=${seed}`
+    console.log("REFUSED", refusals.size, [...refusals].filter(([sql]) => !/sum|\*/.test(sql)))
+    for (const [sql, why] of refusals) expect.soft(why, `${sql}; ${replay}`).toContain("::numeric(38, ")
+    expect(refusals.size, replay).toBeLessThan(mixed.length / 3)
   })
 })

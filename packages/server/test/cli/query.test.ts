@@ -174,7 +174,7 @@ it("JSON never sorts as text", async () => {
   }
   for (const sql of [
     "SELECT key FROM docs ORDER BY (n->>'$')::double DESC LIMIT 1",
-    "SELECT DISTINCT key, meta FROM docs WHERE (meta->>'n')::double > 9 AND n > 9 AND n = '10'",
+    "SELECT DISTINCT key, meta FROM docs WHERE (meta->>'n')::double > 9 AND n::int > 9 AND n = '10'",
     "SELECT min(key) AS key, arg_min(meta, key) FROM docs"
   ]) {
     expect(await keys(sql), sql).toEqual(["a"])

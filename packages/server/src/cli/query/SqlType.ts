@@ -103,6 +103,12 @@ const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArr
 /** The most digits of DuckDB's `DECIMAL`. */
 export const maxDigits = 38
 
+/**
+ * The digits before the point that a decimal gets at least, as many as a `BIGINT` has. The rest of `maxDigits` stays
+ * free, so that DuckDB finds a common type for two decimals with different fractions.
+ */
+const minWholeDigits = 19
+
 const scalars = {
   text: "VARCHAR",
   integer: "BIGINT",
@@ -121,7 +127,8 @@ export const sqlOf = (type: SqlType, nameOf = written, bytes = "BLOB"): string =
   if ("of" in type) return type.is === "list" ? `${below(type.of)}[]` : `MAP(VARCHAR, ${below(type.of)})`
   if (!("whole" in type)) return type.is === "bytes" ? bytes : scalars[type.is]
   if (type.whole + type.scale > maxDigits) return "DOUBLE"
-  return type.is === "bigint" && type.whole <= 18 ? "BIGINT" : `DECIMAL(${maxDigits}, ${type.scale})`
+  if (type.is === "bigint" && type.whole <= 18) return "BIGINT"
+  return `DECIMAL(${Math.min(maxDigits, Math.max(minWholeDigits, type.whole) + type.scale)}, ${type.scale})`
 }
 
 /** Returns a type for people. It names what the copy leaves out, and claims no digits before they are counted. */

@@ -4,6 +4,7 @@ import type * as DuckDb from "@duckdb/node-api"
 import * as Effect from "effect/Effect"
 import * as Predicate from "effect/Predicate"
 import { refuse } from "../common.ts"
+import { dialect } from "./dialect.ts"
 import { privateFolder } from "./files.ts"
 
 export interface Database {
@@ -49,10 +50,6 @@ const options = {
   memory_limit: `${defaultMegabytes}MB`,
   threads: "1"
 }
-
-/** PostgreSQL's rules, where DuckDB has a setting for them. */
-const dialect = `SET TimeZone = 'UTC'; SET Calendar = 'gregorian'; SET integer_division = true;
-  SET default_null_order = 'nulls_last_on_asc_first_on_desc'; SET ieee_floating_point_ops = false`
 
 /** Must come before DuckDB sees a query, because it reads files already when it prepares one. */
 export const seal = "SET enable_external_access = false"

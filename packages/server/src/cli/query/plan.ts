@@ -1,25 +1,19 @@
 /** Checks a query on empty tables before anything is copied. DuckDB's parser says which tables and columns it names. */
 import * as Predicate from "effect/Predicate"
 import type { Catalog } from "./catalog.ts"
+import { jsonAsTextIn, otherMeaningIn } from "./dialect.ts"
 import { type Database, messageOf, seal } from "./duckdb.ts"
 import { folded, written } from "./names.ts"
 import { describeType, isShown } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
+import { type Node, nodesOf, planOf, subtreesOf, syntaxOf } from "./trees.ts"
 
 export interface Use {
   readonly table: Table
   /** The columns that the query can see. The copy has no others. */
   readonly needed: ReadonlyArray<Column>
 }
-
-/** A node of a tree that `json_serialize_sql` or `json_serialize_plan` returns. */
-type Node = Readonly<Record<string, any>>
-
-const subtreesOf = (tree: unknown): ReadonlyArray<unknown> =>
-  Predicate.isObjectOrArray(tree) ? [tree, ...Object.values(tree).flatMap(subtreesOf)] : [tree]
-
-const nodesOf = (tree: unknown): ReadonlyArray<Node> => subtreesOf(tree).filter(Predicate.isObject)
 
 const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? folded(name) : []))
 
@@ -38,24 +32,6 @@ const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
       (node["table_name"] && (node["column_name_alias"]?.length > 0 || node["qualified_name"].path.length > 1)) ||
       isRow(node["column_names"]?.at(-1) ?? node["qualified_name"]?.path.at(-2))
   )
-}
-
-/** Returns the expressions whose order a node of a plan depends on. */
-const orderedBy = (node: Node): ReadonlyArray<Node | undefined> => {
-  const [name, children] = [node["qname"]?.path.at(-1) ?? "", node["children"] ?? []]
-  if (node["null_order"]) return [node["expression"]]
-  if (/LESSTHAN|GREATERTHAN|BETWEEN/.test(node["comparison"] ?? node["comparison_type"] ?? node["type"]))
-    return [node["left"], node["right"], node["input"], ...children]
-  if (/^(arg_?(min|max)|(min|max)_by)/.test(name)) return [children[1]]
-  return /^(min|max|least|greatest|median)$|quantile|sort$|grade_up$/.test(name) ? children : []
-}
-
-/** Whether a query sorts `JSON` at any depth. DuckDB would sort its text, and put 10 before 9. */
-const sortsJson = async ({ connection }: Database, sql: string): Promise<boolean> => {
-  const text = String((await connection.runAndReadAll("SELECT json_serialize_plan($1::VARCHAR)", [sql])).value(0, 0))
-  // DuckDB writes constants that JSON lacks.
-  const ordered = nodesOf(JSON.parse(text.replace(/:-?(NaN|Infinity)/g, ":0"))).flatMap(orderedBy)
-  return ordered.some((each) => nodesOf(each?.["return_type"]).some(({ alias }) => alias === "JSON"))
 }
 
 /**
@@ -85,9 +61,8 @@ const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): 
 export const plan = async (database: Database, catalog: Catalog, sql: string): Promise<ReadonlyArray<Use> | string> => {
   const { connection } = database
   await connection.run(`${seal}; BEGIN`)
-  // This only parses, and takes only SELECT. `getTableNames` finds no table in a query with USING.
-  const parsed = await connection.runAndReadAll("SELECT json_serialize_sql($1::VARCHAR)", [sql])
-  const tree: Node = JSON.parse(String(parsed.value(0, 0)))
+  // `getTableNames` finds no table in a query with USING.
+  const tree = await syntaxOf(database, sql)
   if (tree["error_type"] === "parser")
     return `DuckDB can't read the query: ${tree["error_message"]}. A name such as "shop/orders", or a word of SQL such as "order" or "at", needs double quotes.`
   if (tree["error"] || tree["statements"].length !== 1)
@@ -95,15 +70,15 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   const [nodes, tableNames] = [nodesOf(tree), tableNamesIn(tree)]
   const words = new Set(subtreesOf(tree).filter(Predicate.isString).map(folded))
   const tables = catalog.tables.filter(({ name }) => tableNames.includes(folded(name)))
-  const refusal = hiddenUseIn(nodes, tables)
+  const refusal = hiddenUseIn(nodes, tables) ?? otherMeaningIn(sql, tree)
   if (refusal !== undefined) return refusal
   for (const empty of tables.map((table) => new TableCopy(database, table, table.columns)))
     await empty.begin().then(() => empty.finish())
   const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
   if (typeof parameters === "string") return explain(catalog, tables, parameters)
   if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
-  if (await sortsJson(database, sql))
-    return "The query sorts or compares JSON, which DuckDB would do as text, with 10 before 9. Give it a type first: (x->>'$')::double for a number, x->>'$' for text, or (x->>'size')::double for a field."
+  const asText = jsonAsTextIn(await planOf(database, sql))
+  if (asText !== undefined) return asText
   await connection.run("ROLLBACK")
   const isNamed = ({ name }: Column) => words.has(folded(name))
   return tables.map((table) => ({ table, needed: seesAll(nodes) ? table.columns : table.columns.filter(isNamed) }))

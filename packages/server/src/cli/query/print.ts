@@ -14,6 +14,8 @@ import { writeStdout } from "../stdout.ts"
 import { type Cell, jsonOf } from "./cells.ts"
 import { attempt, type Database, seal } from "./duckdb.ts"
 import { type Format, type Heading, parsed, type Rows } from "./formats.ts"
+import { unaskedRoundingIn } from "./rounding.ts"
+import { planOf, syntaxOf } from "./trees.ts"
 
 /** Few enough that one string can hold the lines of large values. */
 const linesInWrite = 64
@@ -66,13 +68,15 @@ const nestedOf = (value: DuckDb.DuckDBValue, type: DuckDb.DuckDBType): unknown =
 const withAdvice = (why: string): string =>
   why.startsWith("Out of Memory") ? `${why.split("\n")[0]} Raise --memory` : why
 
-/** Runs a query that `plan` has accepted. */
+/** Runs a query that `plan` has accepted, unless it would round the numbers that the copy has. */
 export const printResult = Effect.fnUntraced(function* (format: Format, database: Database, sql: string) {
   const { connection } = database
-  const started = attempt(database, () =>
-    connection.run(`${seal}; SET lock_configuration = true`).then(() => connection.stream(sql))
-  )
+  const started = attempt(database, async () => {
+    await connection.run(`${seal}; SET lock_configuration = true`)
+    return unaskedRoundingIn(await syntaxOf(database, sql), await planOf(database, sql)) ?? connection.stream(sql)
+  })
   const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
+  if (typeof result === "string") return yield* refuse(result)
   const types = result.columnTypes()
   const headings = result
     .columnNames()

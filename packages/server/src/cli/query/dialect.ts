@@ -1,0 +1,67 @@
+/**
+ * Makes DuckDB answer as PostgreSQL does, and refuses what both accept with different meanings. Pure.
+ * `docs/operations/query.md` lists the differences that remain.
+ */
+import { folded } from "./names.ts"
+import { calledBy, type Node, nodesOf } from "./trees.ts"
+
+/**
+ * PostgreSQL's rules, where a setting or a macro can give them.
+ *
+ * `extract` calls `date_part`, which gives integers, so `integer_division` would make 2 of `7 / 3`. Adding a decimal
+ * zero turns an integer into a decimal, as in PostgreSQL, and leaves the double of `epoch` as it is.
+ */
+export const dialect = `SET TimeZone = 'UTC'; SET Calendar = 'gregorian'; SET integer_division = true;
+  SET default_null_order = 'nulls_last_on_asc_first_on_desc'; SET ieee_floating_point_ops = false;
+  CREATE MACRO date_part(part, source) AS system.main.date_part(part, source) + 0::DECIMAL(1, 0);
+  CREATE MACRO array_length(items) AS system.main.array_length(items),
+    (items, dimension) AS nullif(system.main.array_length(items, dimension), 0)`
+
+const firstArgumentOf = (call: Node): Node | undefined => call["arguments"][0]?.expression
+
+/** Returns a refusal for words that mean something else in PostgreSQL. */
+export const otherMeaningIn = (sql: string, syntax: Node): string | undefined => {
+  const nodes = nodesOf(syntax)
+  const callsOf = (name: string) => nodes.filter((node) => folded(node["function_name"] ?? "") === name)
+  // The parser turns SIMILAR TO into this call.
+  if (callsOf("regexp_full_match").length > 0 && /\bSIMILAR\b/i.test(sql))
+    return "DuckDB would read the pattern of SIMILAR TO as a regular expression, without % and _. Use LIKE, or ~ with a regular expression such as '^(a|b)'."
+  if (callsOf("format").some((call) => !firstArgumentOf(call)?.["literal"]?.text?.includes("{")))
+    return "DuckDB's format fills in {}, and would leave %s as it is. Use printf('%s!', name), or format('{}!', name) with a literal pattern."
+  const givingRows = [...nodes.map((node) => node["function"]), ...callsOf("unnest").map(firstArgumentOf)]
+  if (callsOf("generate_series").some((call) => !givingRows.includes(call)))
+    return "Outside FROM, DuckDB's generate_series gives one list instead of rows. Write unnest(generate_series(1, 12)) for rows, or range(1, 13) for a list."
+  // The parser gives `float` and `real` the same name.
+  if (nodes.some((node) => node["class"] === "TYPE" && folded(node["type_name"]) === "float"))
+    return "DuckDB's float keeps only about 7 digits, as real does. Write ::double precision."
+  return undefined
+}
+
+/** Returns the expressions whose order a node of a plan depends on. */
+const orderedBy = (node: Node): ReadonlyArray<Node | undefined> => {
+  const [name, children] = [calledBy(node), node["children"] ?? []]
+  if (node["null_order"]) return [node["expression"]]
+  if (/LESSTHAN|GREATERTHAN|BETWEEN/.test(node["comparison"] ?? node["comparison_type"] ?? node["type"]))
+    return [node["left"], node["right"], node["input"], ...children]
+  if (/^(arg_?(min|max)|(min|max)_by)/.test(name)) return [children[1]]
+  return /^(min|max|least|greatest|median)$|quantile|sort$|grade_up$/.test(name) ? children : []
+}
+
+const hasJson = (expression: Node | undefined): boolean =>
+  nodesOf(expression?.["return_type"]).some(({ alias }) => alias === "JSON")
+
+/** Whether an expression is a literal of JSON with several parts, which has many spellings. */
+const isCompoundJson = (expression: Node): boolean =>
+  calledBy(expression) === "__cast" &&
+  hasJson(expression) &&
+  /^\s*[[{].*[:,]/s.test(expression["children"][0].value?.value ?? "")
+
+/** Returns a refusal if a plan takes `JSON` for text, at any depth. */
+export const jsonAsTextIn = (plan: Node): string | undefined => {
+  const nodes = nodesOf(plan)
+  if (nodes.flatMap(orderedBy).some(hasJson))
+    return "The query sorts or compares JSON, which DuckDB would do as text, with 10 before 9. Give it a type first: (x->>'$')::double for a number, x->>'$' for text, or (x->>'size')::double for a field."
+  if (nodes.some((node) => String(node["type"]).startsWith("COMPARE_") && node["children"]?.some(isCompoundJson)))
+    return "The query compares JSON with an object or an array. DuckDB would compare their text, where spaces and the order of fields count. Compare single fields, as in x->>'color' = 'red', or use json_contains."
+  return undefined
+}
