@@ -62,7 +62,6 @@ const takingLong = [
   "packages/server/test/auth/rotation.test.ts",
   "packages/server/test/auth/security.test.ts",
   "packages/server/test/cli/query.test.ts",
-  "packages/server/test/cli/queryNumbers.test.ts",
   "packages/server/test/collections/collections.test.ts",
   "packages/server/test/collections/leases.test.ts",
   "packages/server/test/collections/paging.test.ts",

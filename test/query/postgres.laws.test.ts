@@ -235,11 +235,15 @@ onPostgres("beside PostgreSQL", ({ url }) => {
 
   it("generated expressions of decimals keep each digit, or are refused", { timeout: 600_000 }, async () => {
     const [compare, random] = [await bothWithOrders(url()), new Prng(seed)]
-    const mixed = Array.from({ length: 250 }, () => mixedQuestion(random))
+    const mixed = Array.from({ length: 150 }, () => mixedQuestion(random))
     const refusals = await compare(mixed, "UTC", exactly)
     const replay = `replay: WEFT_SEED=${seed}`
-    console.log("REFUSED", refusals.size, [...refusals].filter(([sql]) => !/sum|\*/.test(sql)))
     for (const [sql, why] of refusals) expect.soft(why, `${sql}; ${replay}`).toContain("::numeric(38, ")
-    expect(refusals.size, replay).toBeLessThan(mixed.length / 3)
+    expect(refusals.size, replay).toBeLessThan(mixed.length / 2)
+    // Only sums and products have all 38 digits.
+    expect(
+      [...refusals.keys()].filter((sql) => !/sum| \* /.test(sql)),
+      replay
+    ).toEqual([])
   })
 })

@@ -290,6 +290,14 @@ it("no number loses digits, in any format", async () => {
   expect((await query("SELECT value FROM huge")).errors).toContain("need more than 38 digits")
 })
 
+it("decimals with different fractions keep their digits where they meet, or the query is refused", async () => {
+  const value = Schema.Struct({ total: Schema.BigDecimal, fee: Schema.BigDecimal })
+  const invoice = { total: decimal("19.49"), fee: decimal("5.00") }
+  const { refusal, rows } = await storeWith(DMap.make("invoices", { key, value }).set("a", invoice))
+  expect(await rows("SELECT greatest(total, fee) AS most FROM invoices")).toEqual([{ most: 19.49 }])
+  expect(await refusal("SELECT greatest(sum(total), sum(fee)) FROM invoices")).toContain("::numeric(38, 2)")
+})
+
 it("numbers that are stored as text compare as numbers", async () => {
   const value = Schema.Struct({
     big: Schema.BigIntFromString,

@@ -52,20 +52,26 @@ const names = (written: Node, type: Node): boolean => {
   return width !== undefined && Number(scale?.literal.text ?? 0) === scaleOf(type)
 }
 
-/** Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must fit, too. */
-const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean =>
-  syntax.some((node) =>
-    // SUMMARIZE rounds its own percentages.
-    node["show_type"] === "SUMMARY"
-      ? to["type_info"]?.width === 9
-      : node["class"] === "CAST" &&
-        node["query_location_length"] > 0 &&
-        node["query_location"] === cast["query_location"] &&
-        nodesOf(node["type_expr"]).some((written) => names(written, to))
+/** Returns the casts that the query has at a location. An alias there, as in `WHERE cents > 0`, stands for its cast. */
+const castsAt = (location: number, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> => {
+  const here = syntax.filter((node) => node["query_location"] === location)
+  const aliases = here.flatMap((node) => node["column_names"] ?? []).map(folded)
+  return syntax.filter(
+    (node) => node["class"] === "CAST" && (here.includes(node) || aliases.includes(folded(node["alias"])))
   )
+}
+
+/** Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must fit, too. */
+const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
+  // SUMMARIZE rounds its own figures, with casts that have no location.
+  if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")
+  const types = castsAt(cast["query_location"], syntax).flatMap((written) => nodesOf(written["type_expr"]))
+  return types.some((written) => names(written, to))
+}
 
 const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefined => {
   const operand: Node = cast["children"][0]
+  // These leave no fraction. DuckDB's own `INTERVAL (n) DAY` casts the result of `trunc`.
   if (/^(trunc|floor|ceil|ceiling)$/.test(calledBy(operand)) && operand["children"].length === 1) return undefined
   for (const [from, to] of pairsOf(typeOf(operand), cast["return_type"])) {
     const needed = scaleOfLiteral(operand) ?? scaleOf(from)

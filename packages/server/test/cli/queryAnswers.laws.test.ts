@@ -52,12 +52,13 @@ it.each([
   ["total::int, nullif(CAST(total AS numeric(9, 1)), 0), total::numeric(9) FROM invoices LIMIT 1", "19,19.5,19"],
   ["([total]::int[])[1], total::numeric, (meta->>'size')::numeric(9, 1) FROM invoices LIMIT 1", "19,19.49,9.4"],
   ["total::int FROM invoices GROUP BY total::int ORDER BY total::int", "19 100"],
+  ["total::int AS whole, whole + 1 FROM invoices WHERE whole < 20", "19,20"],
   ["(placed + INTERVAL (key) DAY)::date FROM invoices LIMIT 1", "2024-07-02"],
   ["max FROM (SUMMARIZE SELECT total FROM invoices)", "100.40"],
   ["ceil(extract(month FROM placed) / 3), extract(year FROM placed) || '' FROM invoices LIMIT 1", "3,2024"],
   ["h + m / 60 FROM (SELECT extract(hour FROM placed) h, date_part('minute', placed) m FROM invoices)", "10.5 10.5"],
   ["array_length(parts, 1), array_length(parts) FROM invoices", ",0 1,1"],
-  ["regexp_full_match('ab', 'a.'), meta->'color' = '\"red\"', meta = '{}' FROM invoices LIMIT 1", "true,true,false"],
+  ["regexp_full_match('ab', 'a.'), (meta->'color') = '\"red\"', meta = '{}' FROM invoices LIMIT 1", "true,true,false"],
   ["count(*) FROM generate_series(1, 12)", "12"]
 ])("SELECT %s", async (sql, right) => expect(await answer(`SELECT ${sql}`)).toBe(right))
 
@@ -93,9 +94,19 @@ it.each([
     "0.25 5"
   ],
   ["fee = '5.2' FROM invoices", "::numeric(38, 1)", "fee::numeric(38, 1) = '5.2' FROM invoices", "false false"],
-  ["meta->'size' > 9 FROM invoices", "::double", "(meta->'size')::double precision > 9 FROM invoices", "true true"],
-  ["round(0.12451::double::numeric, 2)", "::numeric(38, 9)", "round(0.12451::double::numeric(38, 9), 2)", "0.12"],
-  ["sum(total) % sum(fee) FROM invoices", "%", "sum(total)::numeric(38, 9) % sum(fee)::numeric(38, 9) FROM invoices", "14.89"],
+  ["(meta->'size') > 9 FROM invoices", "::double", "(meta->'size')::double precision > 9 FROM invoices", "true true"],
+  [
+    "round((min(fee) / 40.1)::numeric, 2) FROM invoices",
+    "::numeric(38, 9)",
+    "round((min(fee) / 40.1)::numeric(38, 9), 2) FROM invoices",
+    "0.12"
+  ],
+  [
+    "sum(total) % sum(fee) FROM invoices",
+    "%",
+    "sum(total)::numeric(38, 9) % sum(fee)::numeric(38, 9) FROM invoices",
+    "14.89"
+  ],
   [
     "percentile_cont(0.5) WITHIN GROUP (ORDER BY fee) FROM invoices",
     "::double precision",
