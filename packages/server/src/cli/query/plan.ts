@@ -62,7 +62,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   const { connection } = database
   await connection.run(`${seal}; BEGIN`)
   // `getTableNames` finds no table in a query with USING.
-  const tree = await syntaxOf(database, sql)
+  const tree = await syntaxOf(connection, sql)
   if (tree["error_type"] === "parser")
     return `DuckDB can't read the query: ${tree["error_message"]}. A name such as "shop/orders", or a word of SQL such as "order" or "at", needs double quotes.`
   if (tree["error"] || tree["statements"].length !== 1)
@@ -77,7 +77,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
   if (typeof parameters === "string") return explain(catalog, tables, parameters)
   if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
-  const asText = jsonAsTextIn(await planOf(database, sql))
+  const asText = jsonAsTextIn(await planOf(connection, sql))
   if (asText !== undefined) return asText
   await connection.run("ROLLBACK")
   const isNamed = ({ name }: Column) => words.has(folded(name))

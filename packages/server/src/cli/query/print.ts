@@ -73,7 +73,7 @@ export const printResult = Effect.fnUntraced(function* (format: Format, database
   const { connection } = database
   const started = attempt(database, async () => {
     await connection.run(`${seal}; SET lock_configuration = true`)
-    return unaskedRoundingIn(await syntaxOf(database, sql), await planOf(database, sql)) ?? connection.stream(sql)
+    return unaskedRoundingIn(await syntaxOf(connection, sql), await planOf(connection, sql)) ?? connection.stream(sql)
   })
   const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
   if (typeof result === "string") return yield* refuse(result)

@@ -1,6 +1,6 @@
 /** Reads the two trees that DuckDB makes of a query: its syntax, and its plan, which has the types. */
+import type * as DuckDb from "@duckdb/node-api"
 import * as Predicate from "effect/Predicate"
-import type { Database } from "./duckdb.ts"
 
 /** A node of either tree. */
 export type Node = Readonly<Record<string, any>>
@@ -13,13 +13,13 @@ export const nodesOf = (tree: unknown): ReadonlyArray<Node> => subtreesOf(tree).
 /** Returns the name of the function or operator that a node of a plan calls. */
 export const calledBy = (node: Node): string => node["qname"]?.path.at(-1) ?? ""
 
-const serialized = async ({ connection }: Database, serializer: string, sql: string): Promise<string> =>
+const serialized = async (connection: DuckDb.DuckDBConnection, serializer: string, sql: string): Promise<string> =>
   String((await connection.runAndReadAll(`SELECT ${serializer}($1::VARCHAR)`, [sql])).value(0, 0))
 
 /** Only parses, and takes only SELECT. */
-export const syntaxOf = async (database: Database, sql: string): Promise<Node> =>
-  JSON.parse(await serialized(database, "json_serialize_sql", sql))
+export const syntaxOf = async (connection: DuckDb.DuckDBConnection, sql: string): Promise<Node> =>
+  JSON.parse(await serialized(connection, "json_serialize_sql", sql))
 
 /** Returns the plan before it is optimized. DuckDB writes constants that JSON lacks, which become 0 here. */
-export const planOf = async (database: Database, sql: string): Promise<Node> =>
-  JSON.parse((await serialized(database, "json_serialize_plan", sql)).replace(/:-?(NaN|Infinity)/g, ":0"))
+export const planOf = async (connection: DuckDb.DuckDBConnection, sql: string): Promise<Node> =>
+  JSON.parse((await serialized(connection, "json_serialize_plan", sql)).replace(/:-?(NaN|Infinity)/g, ":0"))
