@@ -109,7 +109,6 @@ export const unaskedRoundingIn = (syntax: Node, plan: Node): string | undefined 
   const [written, planned] = [nodesOf(syntax), nodesOf(plan)]
   const ofViews = new Set(planned.filter(isView).flatMap(nodesOf))
   return planned
-    .values()
     .filter((node) => !ofViews.has(node))
     .map((node) => roundingIn(node, written))
     .find((refusal) => refusal !== undefined)
