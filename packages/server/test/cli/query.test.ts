@@ -174,7 +174,7 @@ it("JSON never sorts as text", async () => {
   }
   for (const sql of [
     "SELECT key FROM docs ORDER BY (n->>'$')::double DESC LIMIT 1",
-    "SELECT DISTINCT key, meta FROM docs WHERE (meta->>'n')::double > 9 AND n > 9 AND n = '10'",
+    "SELECT DISTINCT key, meta FROM docs WHERE (meta->>'n')::double > 9 AND n::int > 9 AND n = '10'",
     "SELECT min(key) AS key, arg_min(meta, key) FROM docs"
   ]) {
     expect(await keys(sql), sql).toEqual(["a"])
@@ -288,6 +288,14 @@ it("no number loses digits, in any format", async () => {
   expect(await keys("SELECT key FROM numbers ORDER BY exact")).toEqual(["b", "c", "a"])
   expect(await rows("SELECT value[1].big - 9223372036854775800 AS rest FROM lists")).toEqual([{ rest: 7 }])
   expect((await query("SELECT value FROM huge")).errors).toContain("need more than 38 digits")
+})
+
+it("decimals with different fractions keep their digits where they meet, or the query is refused", async () => {
+  const value = Schema.Struct({ total: Schema.BigDecimal, fee: Schema.BigDecimal })
+  const invoice = { total: decimal("19.49"), fee: decimal("5.00") }
+  const { refusal, rows } = await storeWith(DMap.make("invoices", { key, value }).set("a", invoice))
+  expect(await rows("SELECT greatest(total, fee) AS most FROM invoices")).toEqual([{ most: 19.49 }])
+  expect(await refusal("SELECT greatest(sum(total), sum(fee)) FROM invoices")).toContain("::numeric(38, 2)")
 })
 
 it("numbers that are stored as text compare as numbers", async () => {
