@@ -12,7 +12,7 @@ const inRace = (wait: Code, i: number) =>
     name: `iteration ${i}`,
     success: Schema.Any,
     error: Schema.Any,
-    effects: [wait, sleep(`limit ${i}`, 60_000)]
+    effects: [wait, sleep(`limit ${i}`, 61_000)]
   })
 
 const places: Record<string, (wait: Code, i: number) => Code> = {

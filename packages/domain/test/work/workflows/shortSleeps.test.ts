@@ -3,8 +3,8 @@ import { assert } from "@effect/vitest"
 import { Duration, Effect, Schedule } from "effect"
 import { Activity, DurableClock } from "effect/workflow"
 import { isFullScale } from "../../../testing/scale.ts"
-import { executions, scenario, sleep } from "../../support/workflows/support.ts"
-import { aWhile, fails, law, millisOf } from "./laws.ts"
+import { executions, scenario, sleep, step } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, type Code, fails, law, millisOf } from "./laws.ts"
 
 const [count, concurrency] = isFullScale ? [10_000, undefined] : [6, 3]
 
@@ -34,6 +34,36 @@ law("a threshold that the user has set keeps a sleep in its worker", function* (
   yield* Effect.all([it.start, aWhile])
   assert.strictEqual((yield* it.job)?.state, "active")
 })
+
+const receipt = step(
+  "receipt",
+  Activity.CurrentAttempt.use((n) => (n < 4 ? Effect.fail("not yet") : Effect.void))
+)
+
+const pauses: Record<string, Code> = {
+  "polls each 5 s": all(sleep("poll 1", 5_000), sleep("poll 2", 5_000), sleep("poll 3", 5_000)),
+  "retries another step": Activity.retry(receipt, { schedule: Schedule.exponential("1 second") }),
+  "pauses for 600 ms": sleep("pause", 600),
+  "pauses for a minute": sleep("pause", 60_000),
+  "pauses in two branches of an inner step": step("inner", beside(sleep("left", 5_000), sleep("right", 9_000)))
+}
+for (const [what, pause] of Object.entries(pauses))
+  law(`a step that ${what} runs once`, function* ({ log, note }) {
+    const it = yield* scenario(() => all(sleep("before", 600), step("pay", all(note("transfer"), pause))))
+    yield* Effect.all([it.work, it.result])
+    assert.deepStrictEqual(log, ["transfer"])
+  })
+
+for (const [minutes, expected] of [
+  [1, ["transfer", "transfer"]],
+  [2, ["transfer"]]
+] as const)
+  law(`with a threshold of ${minutes} min, a step that sleeps 61 s has ${expected.length} runs`, function* (tools) {
+    const it = yield* scenario(() => step("pay", all(tools.note("transfer"), sleep("pause", 61_000))))
+    yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(minutes))
+    yield* it.result
+    assert.deepStrictEqual(tools.log, [...expected])
+  })
 
 law("no simulated time passes while Effect hashes an id", function* () {
   const it = yield* scenario(() => Effect.void)

@@ -9,9 +9,11 @@
 import * as Cause from "effect/Cause"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Activity from "effect/workflow/Activity"
+import { InMemoryThreshold } from "effect/workflow/DurableClock"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withoutPromise } from "../../../backend/input/promises.ts"
@@ -192,6 +194,13 @@ const forSteps = (workflow: Workflow.Any): Workflow.Any => {
   return Object.create(workflow, { annotations: { value: annotations } })
 }
 
+/**
+ * Returns up to which length a sleep inside a step stays in its worker. A suspension would start the step again, and
+ * repeat its calls. So a step gets at least Effect's default, whatever holds for the code around it.
+ */
+const thresholdInside = (outside: Context.Context<any>): Duration.Duration =>
+  Duration.max(Context.get(outside, InMemoryThreshold), InMemoryThreshold.defaultValue())
+
 const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
   const { annotations } = activity
   const transactor =
@@ -218,6 +227,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
     const inside = context.pipe(
       Context.add(WorkflowInstance, own),
       Context.add(CurrentStep, wait),
+      Context.add(InMemoryThreshold, thresholdInside(context)),
       Context.add(InWorkflow, (holds) => void (wait.holds = holds ?? wait.holds))
     )
     return run.coroutines.fork(running, inside, wait).fiber
