@@ -311,18 +311,21 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
 /**
  * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
  * the execution had begun anything that `before` names. A signal that has only arrived has not begun. The answer is
- * stored under `name`, so each replay gets the same.
+ * stored under `name`, so each replay gets the same. After a `true`, code that lacks the patch does not begin what
+ * `before` names. It leaves the execution to another worker.
  *
- * `before` names what follows the new step. If another new step follows, name that and what follows it, because an
- * execution may have missed the first deploy. Weft can't check these names: with a wrong one, the answer is `true`.
+ * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
+ * item by its idempotency key. If another new step follows, name that and what follows it, because an execution may
+ * have missed the first deploy. Weft can't check the spelling: with a wrong name, the answer is `true`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
  * yield* DurableClock.sleep({ name: `month ${month}`, duration: "30 days" })
  * ```
  *
- * - Errors: none. The execution is failed if `before` is empty, or if one name is used at two places.
- * - Cost: one entry of the journal, and no commit of its own.
+ * - Errors: none. The execution is failed if `before` has a form that can never match, if a key in it also names an
+ *   earlier child or item, or if one `name` is used at two places.
+ * - Cost: one entry of the journal. The first `true` takes at most one commit.
  */
 export const patched = (
   name: string,

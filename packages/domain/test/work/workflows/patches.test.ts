@@ -1,7 +1,7 @@
 /** `patched` lets an execution skip a new step for its past, and only for that. */
 import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
-import { DurableClock, DurableDeferred } from "effect/workflow"
+import { Activity, DurableClock, DurableDeferred } from "effect/workflow"
 import * as DSet from "../../../src/data/collections/DSet.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
@@ -23,7 +23,8 @@ const successors: Record<string, readonly [keyof Next, (name: string, i: number)
   "a signal": ["signal", (name) => signal(name)],
   "a step that waits for data": ["step", (name, i) => transactional(name, Effect.flatMap(open.has(i), Tx.check))],
   "a step that waits for a signal": ["step", (name) => step(name, signal(name))],
-  "a race": ["race", (name) => DurableDeferred.raceAll({ name, ...schemas, effects: [signal(name)] })]
+  "a race": ["race", (name) => DurableDeferred.raceAll({ name, ...schemas, effects: [signal(name)] })],
+  "a race of activities": ["race", (name) => Activity.raceAll(name, [step(`side ${name}`, signal(name))])]
 }
 
 for (const [what, [kind, wait]] of Object.entries(successors))
@@ -120,10 +121,63 @@ for (const sees of [true, false])
 
 for (const [advice, before] of [
   ["Add the index of the loop", (i: number) => ({ sleep: `nap ${i}` })],
-  ["Name a step, a sleep or a wait", () => ({})]
+  ["Name a step, a sleep or a wait", () => ({})],
+  ['names a "queue"', () => ({ step: "next", queue: "next" })],
+  ["is no string", () => ({ child: ["a", Effect.succeed("id") as never] })],
+  ["no name of yours", () => ({ signal: "DurableQueue/Invoices/a" })]
 ] as const)
   law(`a wrong call is refused: ${advice}`, function* () {
     const it = yield* scenario(() => iterations((i) => patched("mail", { before: before(i) })))
     yield* Effect.all([it.work, it.start, aWhile])
     assert.include((yield* it.job)!.failure, advice)
   })
+
+law("two new steps in a row both run, and one may be asked twice", function* ({ log }) {
+  const again = patched("b", { before: { step: "a" } })
+  const it = yield* scenario(() => all(added(log, "b", { step: "a" }), again, added(log, "a", { step: "next" })))
+  yield* Effect.all([it.work, it.result])
+  assert.deepStrictEqual(log, ["b", "a"])
+})
+
+law("a new step that runs is no mistake, if a skipped one that it does not name follows", function* ({ log, does }) {
+  let code = all(does("old"), signal("go"))
+  const it = yield* scenario(() => code)
+  yield* Effect.all([it.work, it.start, aWhile])
+  code = all(added(log, "b", { step: "last" }), added(log, "a", { step: "old" }), code, does("last"))
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["old", "b", "last"])
+})
+
+law("a first answer that the journal has already is not questioned", function* ({ log, does }) {
+  let code = all(does("old"), signal("go"), signal("end"))
+  const it = yield* scenario(() => code)
+  yield* Effect.all([it.work, it.start, aWhile])
+  const [old, b] = [code, added(log, "b", { step: "a" })]
+  code = all(b, old)
+  yield* Effect.all([it.send("go"), aWhile])
+  code = all(b, added(log, "a", { step: "old" }), old)
+  yield* Effect.all([it.send("end"), it.result])
+  assert.deepStrictEqual(log, ["old", "b"])
+})
+
+law("a step that only a crash would repeat, and a detached child, have begun", function* ({ log, slow, undone, does }) {
+  const child = yield* scenario(() => Effect.void, { workflow: "Child" })
+  const detached = transactional("starts", child.workflow.execute({ key: "a" }, { discard: true, detached: true }))
+  let code = all(undone(does("book"), "cancel"), detached, slow("pay"))
+  const it = yield* scenario(() => code)
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, stop])
+  code = all(added(log, "a", { step: "pay" }), added(log, "b", { child: "a" }), code)
+  yield* Effect.all([it.work, it.result])
+  assert.deepStrictEqual(log, ["book", "pay begins", "pay begins", "pay"])
+})
+
+law("a race that each replay runs again has begun", function* ({ log, undone, does }) {
+  const sides = [Effect.as(Effect.orDie(undone(does("book"), "cancel")), "booked")] as const
+  let code = all(DurableDeferred.raceAll({ name: "offers", ...schemas, effects: sides }), signal("go"))
+  const it = yield* scenario(() => code)
+  yield* Effect.all([it.work, it.start, aWhile])
+  code = all(added(log, "a", { race: "offers" }), code)
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["book"])
+})

@@ -45,6 +45,7 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const name = keyOf(run, race.name)
   const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
+  yield* run.patches.admit(label)
   const path = history.newPath(coroutine.path, label)
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // An earlier run may have interrupted this race before it had a winner. A stored winner then belongs to a later pass
@@ -142,6 +143,7 @@ export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, cloc
   const name = keyOf(run, clock.deferred.name)
   // A transaction can't sleep durably. `deferredResult`, which Effect calls next, refuses that.
   if (isInTransaction(yield* Effect.context())) return
+  yield* run.patches.admit(labelOf("signal", name))
   const at = yield* run.guard(now)
   const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
   if (!run.journal.has("clock", name)) run.journal.put("clock", name, { at, value }, "later")

@@ -53,6 +53,7 @@ export const startChild = Effect.fnUntraced(function* (
   isDetached: boolean
 ) {
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
+  yield* run.patches.admit(labelOf("signal", name))
   const start = (isDetached ? startDetached : startOwned)(run, child, payload)
   if (isInTransaction(yield* Effect.context())) {
     const state = run.owned.stateOf(name)

@@ -36,6 +36,7 @@ import { CompensationLog } from "./CompensationLog.ts"
 import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
+import { Patches } from "./Patches.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
 import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
@@ -73,6 +74,7 @@ export class WorkflowRun implements RunState {
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
   readonly history: History
+  readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
   readonly compensationLog: CompensationLog = new CompensationLog(this)
   readonly failures = new Failures()
@@ -121,6 +123,7 @@ export class WorkflowRun implements RunState {
     this.instance = WorkflowInstance.initial(workflow, job.id)
     this.journal = journal
     this.history = new History(journal.events)
+    this.patches = new Patches(this)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
     this.lastEvent = { millis: nowMillis }
@@ -348,6 +351,7 @@ export class WorkflowRun implements RunState {
   private *outcomeSteps(request: Request, schemas: Schemas, path: Path | undefined) {
     const { kind, name } = request
     const label = labelOf(kind, name)
+    yield* this.patches.admit(label)
     const entry = yield* this.ask(request, path)
     const exit = yield* this.decode(label, schemas, entry)
     const coroutine = this.coroutineOf(yield* Effect.fiber)

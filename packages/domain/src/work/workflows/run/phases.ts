@@ -18,7 +18,7 @@ import { capitalize } from "effect/String"
 import * as Workflow from "effect/workflow/Workflow"
 import { messageOf } from "../../../data/collections/queue/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
-import { isWork, labelIn, labelOf, type Repair } from "../stored/entries.ts"
+import { isTimer, labelIn, labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
@@ -80,10 +80,10 @@ const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
     choices: Object.assign({}, ...halts.map(({ choices }) => choices))
   }
 
-/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`patches.ts`). */
+/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`Patches.ts`). */
 const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
-  for (const { label, path, state } of waits.values()) {
-    const own = !isWork(label) || state._tag === "waitsForData" ? [label] : []
+  for (const { label, name, path, state, work } of waits.values()) {
+    const own = (work === undefined && !isTimer(name)) || state._tag === "waitsForData" ? [label] : []
     for (const each of [...path.slice(0, -1).map(labelIn), ...own])
       if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
   }

@@ -64,6 +64,12 @@ export type Path = ReadonlyArray<string>
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
 export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
+/**
+ * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` that of
+ * the step or race around the call of `patched`.
+ */
+export type TakenPatch = { readonly next: ReadonlyArray<string>; readonly within?: string }
+
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
   /** The payload. */
@@ -95,11 +101,11 @@ export interface Values {
   readonly begun: "running" | "waiting" | "lost"
   /**
    * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
-   * of a signal, a race, or a step that waits for data.
+   * of a signal, a race, an item in another store, or a step that waits for data.
    */
   readonly awaited: null
   /** What `patched` has answered for the new step of this name. */
-  readonly patch: boolean
+  readonly patch: false | TakenPatch
   /** When a durable sleep ends. */
   readonly clock: number
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */

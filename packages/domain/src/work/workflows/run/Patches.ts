@@ -1,0 +1,90 @@
+/**
+ * What a run knows about the *patches* of its execution: the steps that deploys have added behind `patched`
+ * (`operations/patches.ts`). An execution has *taken* a patch if the stored answer is `true`.
+ *
+ * A taken patch binds all code. In a rolling deploy or after a rollback, code that lacks a new approval would pay out
+ * what that has refused. So a run that has not come to a taken patch does not begin what follows it, and leaves the
+ * execution to another worker.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
+import { isWork, labelIn, labelOf, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
+import { describe } from "../stored/timeline.ts"
+import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+/** Returns the labels of the waits that an entry shows to have begun. */
+const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
+  const signal = labelOf("signal", name)
+  if (kind === "step" || kind === "begun") return [labelOf("step", name)]
+  if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
+  // The entry of a signal from outside only shows its arrival.
+  if (kind === "signal") return isWork(signal) ? [signal] : []
+  if (kind === "awaited") return [name]
+  // The cast is right, because the kind of an entry says what it has.
+  const events = kind === "events" ? (value as Values["events"]) : []
+  return events.flatMap(([how, path]) => (how === "forgotten" ? path : path.map(labelIn)))
+}
+
+export class Patches {
+  private readonly run: WorkflowRun
+  /** The patches that earlier runs have taken, and to which this run has not come yet. */
+  private readonly unknown = new Map<string, TakenPatch>()
+  private cachedBegun: WaitNames | undefined
+  /** The waits to which this run has come. */
+  readonly reached = new WaitNames()
+  /** The wait names of the new steps for which earlier runs have asked, whether or not they have skipped them. */
+  readonly answered = new Set<string>()
+  /** What this run has named as following each new step. `isFirstYes`: no earlier run had chosen to run that step. */
+  readonly asked = new Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>()
+
+  constructor(run: WorkflowRun) {
+    this.run = run
+    for (const [name, { value }] of run.journal.all("patch")) {
+      this.answered.add(`step ${name}`)
+      if (value !== false) this.unknown.set(name, value)
+    }
+  }
+
+  /** The waits that earlier runs have begun. */
+  get begun(): WaitNames {
+    return (this.cachedBegun ??= new WaitNames(this.run.journal.loaded.flatMap(begunBy)))
+  }
+
+  noteAsked(name: string, next: ReadonlyArray<string>, isFirstYes: boolean): void {
+    this.unknown.delete(name)
+    if (!this.asked.has(name)) this.asked.set(name, { next, isFirstYes })
+  }
+
+  /**
+   * Called when a coroutine comes to a wait, before anything of that is stored or started. Stalls the execution if the
+   * wait follows a taken patch that this code lacks.
+   */
+  admit(label: string): Effect.Effect<void> {
+    const reach = Effect.sync(() => this.reached.add(label))
+    if (this.unknown.size === 0) return reach
+    return Effect.andThen(Effect.provideService(this.check(label), WorkflowInstance, this.run.instance), reach)
+  }
+
+  private check(label: string) {
+    return Effect.gen({ self: this }, function* () {
+      const { run } = this
+      if (this.begun.hasLabel(label)) return
+      const { path, step } = run.coroutineOf(yield* Effect.fiber)
+      // The function of an execution that is interrupted or being undone starts nothing, and must be able to end.
+      if (step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
+      const [here, around] = [new WaitNames([label]), path.map(labelIn).map(waitNameOf)]
+      for (const [name, { next, within }] of this.unknown) {
+        // A replay does not run a step or a race that has ended, so even new code does not come to a patch inside.
+        if (within !== undefined && !around.includes(within)) continue
+        if (!(yield* here.hasAny(next))) continue
+        // A later deploy has removed the call of `patched`, and kept the new step.
+        if (yield* this.reached.hasAny(waitKinds.map((kind) => `${kind} ${name}`))) continue
+        const text = `${run.label} has stalled, because this code comes to ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. Deploy code that calls patched with that name first, or interrupt the execution`
+        return yield* run.abandon(Cause.fail(new UnreadableWork(text)))
+      }
+    })
+  }
+}

@@ -1,0 +1,89 @@
+/**
+ * Finds waits by the names that the workflow's code has given them, for `patched`. A *wait name* is a kind and such a
+ * name, as in `sleep month 3` or `child A17`.
+ *
+ * The label of a child or a queued item has only a hash of its idempotency key. So a search hashes the key for each
+ * workflow or queue that the set knows.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { choiceOf, prefixes, splitLabel } from "./entries.ts"
+
+export const waitKinds = ["step", "sleep", "signal", "race", "child", "item"] as const
+export type WaitKind = (typeof waitKinds)[number]
+
+/** `Activity.raceAll` puts this before the name of its race. */
+const activityRace = "Activity/"
+
+/** Returns the kind of the wait with this label, and its name without Effect's prefix or the attempt. */
+const partsOf = (label: string): readonly [WaitKind, string] => {
+  const name = choiceOf(label)
+  if (name.startsWith(prefixes.clock)) return ["sleep", name.slice(prefixes.clock.length)]
+  if (label.startsWith("step ")) return ["step", name]
+  for (const kind of ["race", "child", "item"] as const)
+    if (name.startsWith(prefixes[kind])) return [kind, name.slice(prefixes[kind].length)]
+  return ["signal", name]
+}
+
+export const waitNameOf = (label: string): string => partsOf(label).join(" ")
+
+/** In a compensation, Weft adds to a name which work is undone. A user's own name may end in the same way. */
+const withPlainName = (name: string) => [name, name.replace(/ \(for (step|signal|owned|detached|finalizers) .*\)$/, "")]
+
+/** Returns the id that Effect gives to a child of this workflow, or to an item of this queue. */
+const idOf = (kind: string, group: string, key: string) =>
+  kind === "item"
+    ? Activity.idempotencyKey(`${prefixes.item}${group}/${key}`)
+    : Workflow.make(group, { payload: Schema.Struct({}), idempotencyKey: () => key }).executionId({})
+
+export class WaitNames {
+  private readonly names = new Set<string>()
+  /** The workflows of the children, and the queues of the items. */
+  private readonly groups = new Map<string, Set<string>>()
+
+  constructor(labels: Iterable<string> = []) {
+    for (const label of labels) this.add(label)
+  }
+
+  add(label: string): void {
+    const [kind, name] = partsOf(label)
+    const spellings = withPlainName(name)
+    if (kind === "race" && name.startsWith(activityRace))
+      spellings.push(...withPlainName(name.slice(activityRace.length)))
+    if (kind === "child" || kind === "item") {
+      const slash = name.lastIndexOf("/")
+      this.groups.set(kind, (this.groups.get(kind) ?? new Set<string>()).add(name.slice(0, slash)))
+      spellings.push(name.slice(slash + 1))
+    }
+    for (const each of spellings) this.names.add(`${kind} ${each}`)
+  }
+
+  hasLabel(label: string): boolean {
+    return this.names.has(waitNameOf(label))
+  }
+
+  /** Whether the set has any of these wait names. A child or an item goes by `KEY`, `GROUP/KEY`, or its id. */
+  hasAny(waitNames: ReadonlyArray<string>) {
+    return Effect.gen({ self: this }, function* () {
+      if (waitNames.some((name) => this.names.has(name))) return true
+      for (const [kind, name] of waitNames.map(splitLabel))
+        for (const group of this.groups.get(kind) ?? []) {
+          const keys = name.startsWith(`${group}/`) ? [name, name.slice(group.length + 1)] : [name]
+          for (const key of keys) if (yield* this.hasKey(kind, group, key)) return true
+        }
+      return false
+    })
+  }
+
+  /** Returns the workflow of a child, or the queue of an item, that this wait name gives by its key alone. */
+  groupOf(waitName: string) {
+    const [kind, key] = splitLabel(waitName)
+    return Effect.findFirst(this.groups.get(kind) ?? [], (group) => this.hasKey(kind, group, key))
+  }
+
+  private hasKey(kind: string, group: string, key: string) {
+    return Effect.map(idOf(kind, group, key), (id) => this.names.has(`${kind} ${group}/${id}`))
+  }
+}
