@@ -1,6 +1,6 @@
 /** Runs a small program in simulated time on a distant store. */
 import { it as test } from "@effect/vitest"
-import { Clock, Effect, Logger, type Scope } from "effect"
+import { Clock, Effect, Logger, Scope } from "effect"
 import { Workflow } from "effect/workflow"
 import { withLongLease } from "../../support/patience.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -27,7 +27,7 @@ export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" }
 export const resumeWith = ({ call, id, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
   call(WeftWorkflow.resume(workflow, id, { steps }))
 
-const toolsOf = (log: Array<string>) => {
+const toolsOf = (log: Array<string>, server: Parameters<typeof openProcess>[0]) => {
   const note = (text: string) => Effect.sync(() => void log.push(text))
   return {
     log,
@@ -35,6 +35,11 @@ const toolsOf = (log: Array<string>) => {
     does: (name: string) => logged(log, name),
     slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
     undone: (self: Code, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
+    /** Runs an effect in another process of the same store. */
+    elsewhere: <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>) =>
+      Effect.flatMap(Effect.all([openProcess(server), Effect.scope]), ([{ run }, scope]) =>
+        run(Scope.provide(self, scope))
+      ),
     counts: { calls: 0 }
   }
 }
@@ -44,7 +49,8 @@ export const law = (
   body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>
 ) =>
   test(name, () => {
-    const [server, tools] = [remote(MemoryBackend.make()), toolsOf([])]
+    const server = remote(MemoryBackend.make())
+    const tools = toolsOf([], server)
     const count = Effect.sync(() => tools.counts.calls++)
     const opened = openProcess({
       ...server,

@@ -10,7 +10,7 @@ import { logged, race, scenario, signal, sleep, step, transactional } from "../.
 import { all, aWhile, type Code, fails, law } from "./laws.ts"
 
 const { patched } = WeftWorkflow
-const aMinute = Effect.sleep("1 minute")
+const aLongWhile = Effect.sleep("8 seconds")
 
 /** Starts the workers of a child workflow and of a queue with this name. Both log the keys that they get. */
 const others = Effect.fnUntraced(function* (log: Array<string>, name = "Invoice") {
@@ -37,10 +37,10 @@ for (const kind of ["child", "item"] as const) {
       let isNew = false
       const month = (i: number) => {
         const mail = Effect.when(does(`mail ${i}`), patched(`mail ${i}`, { before: { [kind]: `${prefix}bill/${i}` } }))
-        return all(isNew ? mail : Effect.void, bill(`bill/${i}`), sleep(`month ${i}`, 100_000))
+        return all(isNew ? mail : Effect.void, bill(`bill/${i}`), sleep(`month ${i}`, 10_000))
       }
       const it = yield* scenario(() => Effect.forEach([1, 2, 3], month, { discard: true }))
-      yield* Effect.all([it.work, it.start, Effect.sleep(150_000)])
+      yield* Effect.all([it.work, it.start, Effect.sleep(15_000)])
       isNew = true
       yield* it.result
       assert.deepStrictEqual(log, ["mail 3"])
@@ -84,7 +84,7 @@ for (const [what, [before, payout]] of Object.entries(payouts))
     const it = yield* scenario(() => code)
     yield* Effect.all([it.work, it.start, it.send("verdict 2"), aWhile])
     code = old
-    yield* Effect.all([it.send("verdict"), aMinute])
+    yield* Effect.all([it.send("verdict"), aLongWhile])
     assert.deepStrictEqual(log, [])
     assert.include((yield* it.job)!.failure, 'without the patch "verdict"')
     code = all(approval(before), old)
@@ -92,12 +92,12 @@ for (const [what, [before, payout]] of Object.entries(payouts))
     assert.deepStrictEqual(log, ["pay"])
   })
 
-law("beside an old worker, a new one gets the execution, and the refusal holds", function* ({ log, does }) {
+law("beside an old worker, a new one gets the execution, and the refusal holds", function* ({ log, does, elsewhere }) {
   const refusal = Effect.when(all(signal("verdict"), fails), patched("verdict", { before: { step: "pay" } }))
   const [old, next] = [yield* scenario(() => does("pay")), yield* scenario(() => all(refusal, does("pay")))]
   const { stop } = yield* next.work
-  yield* Effect.all([next.start, aWhile, stop, old.work, old.send("verdict"), Effect.sleep("10 minutes")])
-  yield* Effect.all([next.work, aWhile])
+  yield* Effect.all([next.start, aWhile, stop, old.work, old.send("verdict"), Effect.sleep("100 seconds")])
+  yield* Effect.all([elsewhere(next.work), aWhile])
   assert.deepStrictEqual([log, yield* next.state], [[], "ended"])
 })
 
@@ -105,7 +105,9 @@ law("a step that replaces another is cut off, and old code does not run the othe
   const charge = Effect.flatMap(patched("B", { before: { step: "A" } }), (isNew) => (isNew ? slow("B") : does("A")))
   const [old, next] = [yield* scenario(() => does("A")), yield* scenario(() => charge)]
   const { stop } = yield* next.work
-  yield* Effect.all([next.start, Effect.sleep(500), stop, old.work, aMinute, next.work, next.result])
+  yield* Effect.all([next.start, Effect.sleep(500), stop])
+  const rollback = yield* old.work
+  yield* Effect.all([aLongWhile, rollback.stop, next.work, next.result])
   assert.deepStrictEqual(log, ["B begins", "B begins", "B"])
 })
 
@@ -115,11 +117,12 @@ const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, endi
   const it = yield* scenario(() => code)
   yield* Effect.all([it.work, it.start, aWhile])
   code = second
-  yield* Effect.all([ending === "go" ? it.send("go") : it.interrupt, aMinute])
+  yield* Effect.all([ending === "go" ? it.send("go") : it.interrupt, aLongWhile])
   return yield* it.state
 })
 
-const mail = (log: Array<string>, before: Next) => Effect.when(logged(log, "mail"), patched("mail", { before }))
+const mail = (log: Array<string>, before: Next) =>
+  Effect.asVoid(Effect.when(logged(log, "mail"), patched("mail", { before })))
 
 law("old code goes on if what follows the patch has begun", function* ({ log, does }) {
   const old = all(does("pay"), signal("go"), does("ship"))
@@ -176,7 +179,10 @@ for (const [what, around] of [
 
 law("old code can end an interrupted execution", function* ({ log, does, undone }) {
   const [book, pay] = [undone(does("book"), "cancel"), does("pay")]
-  assert.strictEqual(yield* afterDeploy(all(book, approval({ step: "pay" }), pay), all(book, pay), "interrupt"), "ended")
+  assert.strictEqual(
+    yield* afterDeploy(all(book, approval({ step: "pay" }), pay), all(book, pay), "interrupt"),
+    "ended"
+  )
   assert.deepStrictEqual(log, ["book", "cancel"])
 })
 
@@ -186,7 +192,7 @@ law("an interrupt does not let a step of old code pass the patch", function* ({ 
   const next = all(book, patched("check", { before: { step: "pay" } }), step("outer", Effect.never))
   const [old, it] = [yield* scenario(() => all(book, slowly)), yield* scenario(() => next)]
   const { stop } = yield* it.work
-  yield* Effect.all([it.start, aWhile, stop, it.interrupt, old.work, aMinute])
+  yield* Effect.all([it.start, aWhile, stop, it.interrupt, old.work, aLongWhile])
   assert.deepStrictEqual(log, ["book"])
 })
 
@@ -195,4 +201,12 @@ law("old code can finish the undoing that a refusal has begun", function* ({ log
   const refusal = Effect.when(fails, patched("fails", { before: { step: "pay" } }))
   assert.strictEqual(yield* afterDeploy(all(book, refusal, does("pay")), all(book, does("pay"))), "ended")
   assert.deepStrictEqual(log, ["book", "cancel"])
+})
+
+law("an item in another store has begun once the function waits for it", function* ({ log }) {
+  const queue = DurableQueue.make({ name: "Far", payload: {}, idempotencyKey: () => "bill" })
+  const far = Layer.provide(PersistedQueue.layer, PersistedQueue.layerStoreMemory)
+  const old = Effect.race(Effect.provide(DurableQueue.process(queue, {}), far), signal("go"))
+  assert.strictEqual(yield* afterDeploy(old, all(mail(log, { item: "bill" }), old)), "ended")
+  assert.deepStrictEqual(log, [])
 })

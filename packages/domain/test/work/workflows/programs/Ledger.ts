@@ -10,7 +10,9 @@ export type What =
   // A run has got a lock.
   | "locks"
   // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the iteration.
-  | ("mails" | "skips" | "sleeps" | "wakes")
+  | ("mails" | "mailed" | "skips" | "sleeps" | "wakes")
+  // In such a loop, the old step of an iteration runs, or the patched one that replaces it.
+  | ("chargesOld" | "chargesNew")
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")
   // The operator has done something.

@@ -70,8 +70,9 @@ export class Life {
     return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
-  /** This life, and the earlier ones of the same child. */
+  /** This life, and the earlier ones of the same child. An outermost execution that was removed leaves nothing. */
   get sofar(): ReadonlyArray<Life> {
+    if (this.start.node === undefined) return [this]
     return this.allLives
       .slice(0, this.allLives.indexOf(this) + 1)
       .filter(({ start }) => start.place === this.start.place)

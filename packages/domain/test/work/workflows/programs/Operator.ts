@@ -35,7 +35,7 @@ const maxResumes = 2
 
 export class Operator {
   private readonly ledger: Writer
-  private readonly root: Start
+  private root: Start
   /** How often each life has halted. */
   private readonly halts = new Map<string, number>()
   private readonly served = new Set<string>()
@@ -50,6 +50,14 @@ export class Operator {
   start() {
     const root = this.root
     return Effect.andThen(workflowOf(root.halts).execute(payloadOf(root), { discard: true }), this.serve(root))
+  }
+
+  /** Removes the outermost execution. Its next start has this `life`, and needs its signals again. */
+  remove(life: string) {
+    return Effect.gen({ self: this }, function* () {
+      yield* WeftWorkflow.remove(workflowOf(this.root.halts), yield* idOf(this.root))
+      this.root = { ...this.root, life }
+    })
   }
 
   interrupt(start: Start = this.root) {

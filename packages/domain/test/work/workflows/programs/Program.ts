@@ -16,7 +16,7 @@ const workKinds = ["step", "transaction", "data", "asking", "item"] as const
 export type Kind =
   | (typeof workKinds)[number]
   | ("signal" | "sleep" | "fail")
-  // A loop of sleeps with the index in their names. A deploy may add a step to it by `patched`.
+  // A loop of sleeps with the index in their names. A deploy adds a step to it by `patched`, and replaces another.
   | "iterations"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
@@ -39,6 +39,8 @@ export interface Node {
   readonly concurrency?: number
   /** A sleep stays in its worker. */
   readonly inMemory?: true
+  /** A plain step spends its time in a `DurableClock.sleep`. */
+  readonly naps?: true
   /** A retry has a name, even if its body is a bare activity. */
   readonly named?: true
   /** A child has `SuspendOnFailure`. */
@@ -46,22 +48,26 @@ export interface Node {
 }
 
 /**
- * New code has a step before a node, lacks the node, throws before it, or can't read its result. With `patch`, it has a
- * step in each iteration of each loop of sleeps.
+ * New code has a step before a node, lacks the node, throws before it, or can't read its result.
  */
 export interface Change {
-  readonly kind: "add" | "remove" | "throw" | "retype" | "patch"
+  readonly kind: "add" | "remove" | "throw" | "retype"
   readonly node: number
 }
 
-/** Happens `delay` after the workers have made so many `commits`. A `stop` is a deploy with enough grace for any step. */
+/**
+ * Happens `delay` after the workers have made so many `commits`. A `stop` is a deploy with enough grace for any step. A
+ * `patch` changes each loop of sleeps. It is deployed, rolled back, and deployed again.
+ */
 export interface Incident {
-  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy" | "stop"
+  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy" | "stop" | "patch"
   readonly commits: number
   readonly delay?: number
   /** How long an outage lasts, or how long it takes until the next worker starts. */
   readonly millis?: number
   readonly change?: Change
+  /** Until the last deploy of a patch, one of two workers has the old code. */
+  readonly isRolling?: true
 }
 
 export interface Scenario {
@@ -77,6 +83,8 @@ export interface Scenario {
   readonly latency?: number
   /** The program starts a second time with the same key, after its executions have expired. */
   readonly expires?: true
+  /** The program starts a second time with the same key, after the operator has removed its outermost execution. */
+  readonly removes?: true
 }
 
 export const is = (node: Node, ...kinds: ReadonlyArray<Kind>): boolean => kinds.includes(node.kind)

@@ -1,6 +1,16 @@
 /** Makes a random scenario from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
-import { allNodes, type Change, type Flaw, type Incident, is, type Kind, type Node, type Scenario } from "./Program.ts"
+import {
+  allNodes,
+  type Change,
+  type Flaw,
+  type Incident,
+  is,
+  isChild,
+  type Kind,
+  type Node,
+  type Scenario
+} from "./Program.ts"
 
 /** No flaw with `until` lasts longer, in milliseconds. */
 export const maxFlawMillis = 4_000
@@ -186,6 +196,20 @@ const chances = [
   ["stop", 0.25]
 ] as const
 
+const withPatch = (random: Prng, programs: Programs, scenario: Scenario): Scenario => {
+  const patch = incidentOf(random, "patch", scenario.program)
+  const program = programs.withLoop(scenario.program)
+  return random.chance(0.5)
+    ? { ...scenario, program, incidents: [...scenario.incidents, patch] }
+    : { ...scenario, program, incidents: [...scenario.incidents, { ...patch, isRolling: true }], twoWorkers: true }
+}
+
+const withNaps = (random: Prng, node: Node): Node => ({
+  ...node,
+  parts: node.parts.map((part) => withNaps(random, part)),
+  ...(is(node, "step") && node.millis !== undefined && random.chance(0.4) && { naps: true })
+})
+
 export const generate = (seed: number): Scenario => {
   const random = new Prng(seed)
   const [programs, size, isFamily] = [new Programs(random), random.between(2, 8), random.chance(0.25)]
@@ -201,7 +225,7 @@ export const generate = (seed: number): Scenario => {
     ...(random.chance(0.08) && { expires: true }),
     ...(random.chance(0.4) && { hurries: true })
   }
-  if (!random.chance(0.15)) return scenario
-  const patch: Incident = { ...incidentOf(random, "deploy", program), change: { kind: "patch", node: 0 } }
-  return { ...scenario, program: programs.withLoop(program), incidents: [...scenario.incidents, patch] }
+  const patched = random.chance(0.15) ? withPatch(random, programs, scenario) : scenario
+  const removes = !scenario.expires && random.chance(allNodes(program).some(isChild) ? 0.3 : 0.05)
+  return { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
 }

@@ -67,10 +67,14 @@ const flawOf = (ledger: Writer, { node: { flaw }, since, where }: Task) =>
     : undefined
 
 /** Each value and each error is unique, so the ledger can tell where it comes from. */
-const work = Effect.fnUntraced(function* (ledger: Writer, task: Task) {
+const work = Effect.fnUntraced(function* <R = never>(
+  ledger: Writer,
+  task: Task,
+  sleep: (millis: number) => Effect.Effect<void, never, R> = Effect.sleep
+) {
   const { node, where } = task
   ledger.note({ ...where, what: "begins" })
-  if (node.millis !== undefined) yield* Effect.sleep(node.millis)
+  if (node.millis !== undefined) yield* sleep(node.millis)
   const [flaw, value] = [flawOf(ledger, task), `<${ledger.unique()}>`]
   if (is(node, "transaction", "data"))
     yield* Effect.orDie(
@@ -91,17 +95,25 @@ const factOf = (exit: Exit.Exit<string, string>): Pick<Fact, "what" | "value"> =
     : { what: "throws", value: String(Cause.squash(exit.cause)) }
 }
 
+/** The code of a worker. */
+export interface Release {
+  readonly change?: Change | undefined
+  readonly hasPatch?: boolean
+}
+
 /** One run of an execution. */
 class Run {
   private readonly ledger: Writer
   private readonly start: Start
   private readonly change: Change | undefined
+  private readonly hasPatch: boolean
   private readonly run: string
 
-  constructor(ledger: Writer, start: Start, change: Change | undefined) {
+  constructor(ledger: Writer, start: Start, { change, hasPatch = false }: Release) {
     this.ledger = ledger
     this.start = start
     this.change = change
+    this.hasPatch = hasPatch
     this.run = ledger.unique()
     ledger.note({ what: "runs", life: start.life, run: this.run, value: JSON.stringify(start) })
   }
@@ -116,8 +128,7 @@ class Run {
           Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
         )
       })
-      if (this.change?.node !== node.id || this.change.kind === "retype" || this.change.kind === "patch")
-        return observed
+      if (this.change?.node !== node.id || this.change.kind === "retype") return observed
       const { kind } = this.change
       note({ ...task.where, what: "differs", value: kind })
       if (kind === "add") return Effect.andThen(Activity.make({ name: "added", execute: Effect.void }), observed)
@@ -134,7 +145,8 @@ class Run {
 
   private activity(node: Node) {
     const execute = this.withTask(node, (task) => {
-      const act = work(this.ledger, task)
+      const nap = (duration: number) => DurableClock.sleep({ name: `${nameOf(node)} nap`, duration })
+      const act = work(this.ledger, task, node.naps && nap)
       if (is(node, "asking")) return Effect.andThen(DurableDeferred.await(signalOf(node)), act)
       if (!is(node, "data")) return act
       return Effect.andThen(Effect.orDie(Tx.transact(Effect.flatMap(data.has([task.place, node.id]), Tx.check))), act)
@@ -180,9 +192,13 @@ class Run {
     const iteration = Effect.fnUntraced({ self: this }, function* (i: number) {
       const name = `${nameOf(node)} iteration ${i}`
       const note = (what: Fact["what"]) => Effect.sync(() => this.ledger.note({ ...where, what, value: name }))
-      if (this.change?.kind === "patch") {
+      const step = (prefix: string, begins: Fact["what"], end: Effect.Effect<void> = Effect.void) =>
+        Activity.make({ name: `${prefix} ${name}`, execute: Effect.andThen(note(begins), Effect.delay(end, 300)) })
+      const isNew = this.hasPatch && (yield* patched(`new ${name}`, { before: { step: `old ${name}` } }))
+      yield* isNew ? step("new", "chargesNew") : step("old", "chargesOld")
+      if (this.hasPatch) {
         const runs = yield* patched(`mail ${name}`, { before: { sleep: name } })
-        yield* runs ? Activity.make({ name: `mail ${name}`, execute: note("mails") }) : note("skips")
+        yield* runs ? step("mail", "mails", note("mailed")) : note("skips")
       }
       yield* note("sleeps")
       yield* DurableClock.sleep({ name, duration: node.millis! })
@@ -258,12 +274,12 @@ class Run {
 }
 
 /** The workers of one process. With a scenario, it has only those that this needs. */
-export const workers = (ledger: Writer, scenario?: Scenario, change?: Change) => {
+export const workers = (ledger: Writer, scenario?: Scenario, release: Release = {}) => {
   const needs = (test: (node: Node) => unknown) => scenario === undefined || allNodes(scenario.program).some(test)
   const run = ({ json }: { readonly json: string }) =>
     Effect.suspend(() => {
       const start: Start = JSON.parse(json)
-      return new Run(ledger, start, change).code(start.program)
+      return new Run(ledger, start, release).code(start.program)
     })
   const forItems = DurableQueue.worker(items, ({ json }) => work(ledger, JSON.parse(json)), {
     concurrency: scenario ? 2 : 8

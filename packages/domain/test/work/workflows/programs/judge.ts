@@ -7,10 +7,10 @@ import { simulate } from "./simulate.ts"
 
 export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> => {
   const isCalm = scenario.incidents.every(({ kind }) => kind === "interrupt" || kind === "resume")
-  const isPlanned = scenario.incidents.every(({ kind }) => kind !== "kill" && kind !== "outage")
+  const isPlanned = scenario.incidents.every(({ kind }) => kind !== "kill" && kind !== "outage" && kind !== "patch")
   const hasGrace =
     isPlanned &&
-    scenario.incidents.some(({ kind }) => kind === "stop") &&
+    (isCalm || scenario.incidents.some(({ kind }) => kind === "stop")) &&
     !scenario.incidents.some(({ change }) => change)
   return faultsOf(await simulate(scenario), isCalm ? 600 : Infinity, hasGrace)
 }

@@ -107,6 +107,12 @@ const replays: Record<string, Law> = {
     for (const mail of life.all("mails")) if (before("wakes", mail)) yield `${mail.value} is past`
     for (const skip of life.all("skips")) if (!before("sleeps", skip)) yield `${skip.value} had not begun`
   },
+  *"no code passes a patched step that has begun"(life) {
+    const next = (what: Event["what"], { at, value }: Event) =>
+      life.all(what).find((it) => it.value === value && it.at > at)?.at ?? Infinity
+    for (const it of life.all("chargesNew")) if (next("chargesOld", it) < Infinity) yield `${it.value} is charged twice`
+    for (const it of life.all("mails")) if (next("wakes", it) < next("mailed", it)) yield `${it.value} has no mail`
+  },
   *"resume repeats what has failed"(life) {
     const interrupts = life.first("interrupting")
     const halts = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? value! : []))
@@ -182,9 +188,9 @@ const repairs: Record<string, Law> = {
   }
 }
 
-/** Holds if workers only stop, and their grace is longer than any step. */
+/** Holds if workers at most stop, and their grace is longer than any step. */
 const stops: Record<string, Law> = {
-  *"a stop cuts off no step and no item"(life) {
+  *"no stop and no short pause repeats a step or an item"(life) {
     const breaksRun = allNodes(life.start.program).some(
       ({ flaw, kind }) => kind === "lock" || flaw?.kind === "outage" || flaw?.kind === "interrupt"
     )

@@ -1,6 +1,6 @@
 /**
- * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry and deploys. The short form
- * plays 150, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry, removals, deploys and
+ * rollbacks. The short form plays 150, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { assert, it } from "vitest"
 import { chooseSeed } from "../../../../testing/Prng.ts"

@@ -34,7 +34,7 @@ const hasHopelessCleanup = (node: Node, isCleanup = false): boolean =>
 function* smallerScenarios(scenario: Scenario): Generator<Scenario> {
   const { incidents } = scenario
   for (const i of incidents.keys()) yield { ...scenario, incidents: incidents.toSpliced(i, 1) }
-  yield* withoutOne(scenario, "expires", "twoWorkers", "halts", "latency")
+  yield* withoutOne(scenario, "expires", "removes", "twoWorkers", "halts", "latency")
   for (const program of smallerNodes(scenario.program)) {
     if (waitsForEver(program) || hasHopelessCleanup(program)) continue
     // A smaller program makes fewer commits before it comes to the same place.

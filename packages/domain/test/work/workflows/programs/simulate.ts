@@ -65,6 +65,7 @@ class LimitedSim extends Sim {
 
 interface Worker {
   isDead: boolean
+  readonly hasPatch: boolean
   fiber?: Fiber.Fiber<unknown, unknown>
 }
 
@@ -78,6 +79,8 @@ class World {
   /** For each incident, the worker whose commit has set it off. */
   private readonly triggers: ReadonlyMap<Incident, Deferred.Deferred<Worker>>
   private change: Change | undefined
+  /** Which workers have the patch. */
+  private patched: "none" | "half" | "all" = "none"
   private commits = 0
   private words = 0
   private lastMillis = 0
@@ -102,7 +105,9 @@ class World {
       yield* this.startWorkers()
       const first = new Operator(this.ledger, this.scenario, "first")
       for (const incident of this.scenario.incidents) yield* Effect.forkScoped(this.cause(incident, first))
-      if ((yield* this.playLife(first)) && this.scenario.expires) {
+      const hasEnded = yield* this.playLife(first)
+      if (hasEnded && this.scenario.removes) yield* Effect.andThen(first.remove("second"), this.playLife(first))
+      else if (hasEnded && this.scenario.expires) {
         const haveExpired = Effect.map(first.executions(), (left) => left.length === 0)
         yield* Effect.sleep(keepMillis - afterMillis)
         if (yield* this.until(haveExpired)) yield* this.playLife(new Operator(this.ledger, this.scenario, "second"))
@@ -156,7 +161,12 @@ class World {
         worker.isDead = true
         this.workers.delete(worker)
         yield* Effect.delay(this.startWorkers(), millis)
-      } else {
+      } else if (kind === "patch")
+        for (const patched of [incident.isRolling ? "half" : "all", "none", "all"] as const) {
+          this.patched = patched
+          yield* Effect.andThen(this.deploy(this.change, millis), Effect.sleep(deployMillis))
+        }
+      else {
         yield* this.deploy(change, millis)
         if (change !== undefined) yield* Effect.delay(this.deploy(undefined, 0), deployMillis)
       }
@@ -175,7 +185,11 @@ class World {
   private startWorkers() {
     return Effect.gen({ self: this }, function* () {
       while (this.workers.size < (this.scenario.twoWorkers ? 2 : 1)) {
-        const worker: Worker = { isDead: false }
+        const isAllOld = [...this.workers].every(({ hasPatch }) => !hasPatch)
+        const worker: Worker = {
+          isDead: false,
+          hasPatch: this.patched === "all" || (this.patched === "half" && isAllOld)
+        }
         this.workers.add(worker)
         worker.fiber = yield* Effect.forkDetach(this.work(worker))
       }
@@ -204,7 +218,8 @@ class World {
       { there: Effect.andThen(way, unlessAway(away)), back: way }
     )
     const ledger: Writer = { ...this.ledger, note: (fact) => (worker.isDead ? undefined : this.ledger.note(fact)) }
-    const layer = Layer.fresh(Layer.provide(workers(ledger, this.scenario, this.change), this.engine()))
+    const release = { change: this.change, hasPatch: worker.hasPatch }
+    const layer = Layer.fresh(Layer.provide(workers(ledger, this.scenario, release), this.engine()))
     return Effect.flatMap(openProcess(backend), ({ run }) => run(Layer.launch(layer))).pipe(
       Effect.scoped,
       Effect.provideService(Clock.Clock, clock)
