@@ -42,6 +42,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/engine.test.ts",
   "packages/domain/test/work/workflows/mistakes.test.ts",
   "packages/domain/test/work/workflows/names.test.ts",
+  "packages/domain/test/work/workflows/patchedWork.test.ts",
   "packages/domain/test/work/workflows/programs/found.test.ts",
   "packages/domain/test/work/workflows/repairs.test.ts",
   "packages/domain/test/work/workflows/undoing.test.ts",
