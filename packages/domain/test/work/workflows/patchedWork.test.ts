@@ -210,3 +210,10 @@ law("an item in another store has begun once the function waits for it", functio
   assert.strictEqual(yield* afterDeploy(old, all(mail(log, { item: "bill" }), old)), "ended")
   assert.deepStrictEqual(log, [])
 })
+
+law("a patch in a compensation that is done does not stall the next compensation", function* ({ does }) {
+  const book = (name: string, first: Code) =>
+    Workflow.withCompensation(does(name), () => Effect.orDie(all(first, sleep("nap", 10))))
+  const code = all(book("hotel", signal("go")), book("flight", patched("new", { before: { sleep: "nap" } })), fails)
+  assert.strictEqual(yield* afterDeploy(code, code), "ended")
+})

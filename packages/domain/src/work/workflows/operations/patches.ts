@@ -6,8 +6,8 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { WorkflowRun } from "../run/WorkflowRun.ts"
-import { isWork, labelIn, labelOf, splitLabel } from "../stored/entries.ts"
-import { waitKinds, waitNameOf } from "../stored/WaitNames.ts"
+import { isWork, labelOf, splitLabel } from "../stored/entries.ts"
+import { waitKinds } from "../stored/WaitNames.ts"
 
 /** What follows a new step. */
 export interface Next {
@@ -71,8 +71,8 @@ export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: stri
   }
   patches.noteAsked(name, next, isNew && runs)
   if (!isNew) return runs
-  const around = run.coroutineOf(yield* Effect.fiber).path.at(-1)
-  const taken = { next, ...(around !== undefined && { within: waitNameOf(labelIn(around)) }) }
+  const within = patches.around(run.coroutineOf(yield* Effect.fiber)).at(-1)
+  const taken = { next, ...(within !== undefined && { within }) }
   // A `true` is stored before the new step starts. After a crash in that step, old code would otherwise take the old path.
   journal.put("patch", name, { at: run.nowMillis, value: runs && taken }, runs ? "beforeWork" : "later")
   return runs

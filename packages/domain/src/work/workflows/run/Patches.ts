@@ -13,6 +13,7 @@ import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { isWork, labelIn, labelOf, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
 import { describe } from "../stored/timeline.ts"
 import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
+import type { Coroutine } from "./Coroutine.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** Returns the labels of the waits that an entry shows to have begun. */
@@ -53,6 +54,13 @@ export class Patches {
     return (this.cachedBegun ??= new WaitNames(this.run.journal.loaded.flatMap(begunBy)))
   }
 
+  /** Names the compensation, the steps and the races around a coroutine, the innermost last. */
+  around({ path }: Coroutine): ReadonlyArray<string> {
+    const { state } = this.run
+    const waits = path.map(labelIn).map(waitNameOf)
+    return state._tag === "finalizing" ? [`undo ${state.undoes}`, ...waits] : waits
+  }
+
   noteAsked(name: string, next: ReadonlyArray<string>, isFirstYes: boolean): void {
     this.unknown.delete(name)
     if (!this.asked.has(name)) this.asked.set(name, { next, isFirstYes })
@@ -72,12 +80,12 @@ export class Patches {
     return Effect.gen({ self: this }, function* () {
       const { run } = this
       if (this.begun.hasLabel(label)) return
-      const { path, step } = run.coroutineOf(yield* Effect.fiber)
+      const coroutine = run.coroutineOf(yield* Effect.fiber)
       // The function of an execution that is interrupted or being undone starts nothing, and must be able to end.
-      if (step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
-      const [here, around] = [new WaitNames([label]), path.map(labelIn).map(waitNameOf)]
+      if (coroutine.step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
+      const [here, around] = [new WaitNames([label]), this.around(coroutine)]
       for (const [name, { next, within }] of this.unknown) {
-        // A replay does not run a step or a race that has ended, so even new code does not come to a patch inside.
+        // A replay does not run a step, a race or a compensation that has ended. So even new code misses a patch inside.
         if (within !== undefined && !around.includes(within)) continue
         if (!(yield* here.hasAny(next))) continue
         // A later deploy has removed the call of `patched`, and kept the new step.

@@ -72,8 +72,8 @@ export type Path = ReadonlyArray<string>
 export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
 /**
- * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` that of
- * the step or race around the call of `patched`.
+ * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` names
+ * the step, race or compensation around the call of `patched`.
  */
 export type TakenPatch = { readonly next: ReadonlyArray<string>; readonly within?: string }
 
