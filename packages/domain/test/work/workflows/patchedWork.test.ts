@@ -217,3 +217,9 @@ law("a patch in a compensation that is done does not stall the next compensation
   const code = all(book("hotel", signal("go")), book("flight", patched("new", { before: { sleep: "nap" } })), fails)
   assert.strictEqual(yield* afterDeploy(code, code), "ended")
 })
+
+law("old code does the work that a taken patch does not name", function* ({ log, does }) {
+  const old = all(signal("go"), does("pack"), does("pay"))
+  yield* afterDeploy(all(patched("check", { before: { step: "pay" } }), old), old)
+  assert.deepStrictEqual(log, ["pack"])
+})
