@@ -40,6 +40,7 @@ const takingLong = [
   "packages/domain/test/stm/verify/wakeups.test.ts",
   "packages/domain/test/work/workflows/crashes.test.ts",
   "packages/domain/test/work/workflows/engine.test.ts",
+  "packages/domain/test/work/workflows/loops.test.ts",
   "packages/domain/test/work/workflows/mistakes.test.ts",
   "packages/domain/test/work/workflows/names.test.ts",
   "packages/domain/test/work/workflows/programs/found.test.ts",

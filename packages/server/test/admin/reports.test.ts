@@ -16,17 +16,20 @@ import {
 } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { TestClock } from "effect/testing"
+import { Activity, DurableClock, Workflow } from "effect/workflow"
 import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { StoreClock } from "@weft/domain/BackendKit"
 import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Stats from "@weft/domain/core/reports/Stats"
 import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { InspectCollections, InspectHistory } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { Sim } from "@weft/domain/testing/Sim"
 import { until } from "@weft/domain/test/until"
 import { openAll } from "../../src/admin/manyCollections.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
@@ -218,6 +221,30 @@ it.effect("a job that runs far longer than its kind is a problem, but not one wh
     assert.match((yield* problems).join(), /^mails: job "m\d+" has run for 5m · In .* Others took at most 2\ds/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
+
+it("a loop that sleeps in its worker is no problem, but a step that hangs after it is", () => {
+  const Poll = Workflow.make("Poll", { payload: {}, idempotencyKey: () => "a" })
+  const sleeps = (count: number, duration: number, concurrency: number) =>
+    Effect.all(
+      Array.makeBy(count, (i) => DurableClock.sleep({ name: `${duration} ${i}`, duration })),
+      { concurrency }
+    )
+  const hangs = Activity.make({ name: "hangs", execute: Effect.never })
+  const worker = Poll.toLayer(() => Effect.all([sleeps(61, 1, 61), sleeps(65, 60_000, 1), hangs], { discard: true }))
+  const program = Effect.gen(function* () {
+    yield* Poll.execute({}, { discard: true })
+    assert.deepStrictEqual(yield* Effect.delay(problems, "63 minutes"), [])
+    assert.match((yield* Effect.delay(problems, "65 minutes")).join(), /execution "\w+" has run for 1h/)
+  })
+  const backend = MemoryBackend.make()
+  const store = Layer.provideMerge(reporting(backend, 3_600_000), Layer.succeed(Backend, backend))
+  return new Sim().run(
+    program.pipe(
+      Effect.provide(worker.pipe(Layer.provideMerge(WeftWorkflow.layer({ grace: 0 })), Layer.provideMerge(store))),
+      Effect.provideService(Sessions.Lease, "1 day")
+    )
+  )
+})
 
 it.effect("a lock is a problem if others have waited for a minute, for those who may take it", () =>
   Effect.gen(function* () {

@@ -475,6 +475,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
             limits: this.#limits,
             handlers: this.#handlers,
             permits: options?.permits,
+            fairPriority: options?.fairPriority,
             handler,
             open: (tx, entries, session) => this.#taker.open(tx, entries, session),
             complete: (tx, succeeded) => this.#completeIn(tx, succeeded),

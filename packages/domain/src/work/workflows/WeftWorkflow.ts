@@ -33,6 +33,7 @@ import { wholeOption } from "../../backend/input/numbers.ts"
 import { Recognizer } from "../../stm/interop/compensations.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
+import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { adviceIn } from "../../stm/run/advice.ts"
 import { attemptOf, isInTransaction } from "../../stm/run/runTransaction.ts"
@@ -47,7 +48,7 @@ import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
-import { Executions } from "./stored/Executions.ts"
+import { Executions, startPriority } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
@@ -60,7 +61,7 @@ export { Transact, type Transactor } from "./operations/steps.ts"
 export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
   /** Prefix of the collections that have the executions. Default: `workflow`. */
   readonly name?: string | undefined
-  /** Most executions of each workflow that this process runs at the same time. Suspended ones don't count. Default: 100. */
+  /** Most executions of each workflow that this process runs at the same time. Those that sleep or are suspended don't count. Default: 100. */
   readonly concurrency?: number | undefined
   /** Most executions of each workflow that run at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
@@ -251,9 +252,8 @@ const make = Effect.fnUntraced(function* (options: Options) {
       yield* startChores
       const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
       const queue = executions.queue(workflow._tag)
-      yield* Effect.forkScoped(
-        forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))
-      )
+      const sharing: SharingOptions = { concurrency, grace, fairPriority: startPriority }
+      yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
     },
     Effect.provideService(Store, store)
   )

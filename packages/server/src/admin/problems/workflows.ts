@@ -37,6 +37,12 @@ const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   })
 })
 
+/** A run that sleeps in its worker does not hang. Its progress says until when it may be asleep (`RunStorage.ts`). */
+const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) => {
+  const { progress, started = 0 } = metadata
+  return { id, metadata: { ...metadata, started: Math.max(started, typeof progress === "number" ? progress : 0) } }
+}
+
 const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {
   const defects = yield* Workflows.recentDefects(found)
   const answers: ReadonlyArray<Omit<Answer, "kind"> | undefined> = [
@@ -78,7 +84,7 @@ export const workflowProblems = Effect.fnUntraced(function* (
         level: "error",
         detail: `Execution ${unsettled.id} has waited for ${unsettled.what} for longer than settleTime. Nothing is undone until that ends`
       }),
-    yield* longRun(facts, sample.active, "execution"),
+    yield* longRun(facts, sample.active.map(sinceLastSleep), "execution"),
     yield* longWait(facts, found)
   ]
   return [

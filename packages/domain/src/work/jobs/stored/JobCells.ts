@@ -32,6 +32,7 @@ import {
   mayPass,
   type Place,
   placeOf,
+  priorityPart,
   runSuffix,
   type StoredJob,
   type TimedState
@@ -311,9 +312,10 @@ export class JobCells extends JobKeys {
     )
   }
 
-  /** Lets the store make the first `count` waiting jobs active, at the commit. */
-  take(tx: TxView, count: number, session: string, started: number): void {
-    tx.take(this.lists.waiting, count, this.lists.active, runSuffix(session, started))
+  /** Lets the store make the first `count` waiting jobs active, at the commit. With `priority`, it takes only those. */
+  take(tx: TxView, count: number, session: string, started: number, priority?: number): void {
+    const part = priorityPart(priority)
+    tx.take(this.lists.waiting + part, count, this.lists.active + part, runSuffix(session, started))
   }
 
   /**

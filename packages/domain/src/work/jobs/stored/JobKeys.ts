@@ -59,6 +59,9 @@ const wholeId = encodePart(true)
 /** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
 export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
 
+/** Returns what follows the prefix of the waiting or the active list in the keys of one priority, or of all. */
+export const priorityPart = (priority: number | undefined): Key => (priority === undefined ? "" : encodePart(priority))
+
 /** Returns until when a job that is gone still needs a `used` entry, to keep its id taken or its result readable. */
 export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
   Math.max(uniqueUntil, finished + keepResult)
@@ -231,6 +234,17 @@ export class JobKeys {
   runsOf(waitingKey: Key): Range {
     const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
     return { start, end: prefixEnd(start), limit: 1 }
+  }
+
+  /** Returns the range of the waiting jobs of one priority, or of all. */
+  waitingRange(priority: number | undefined) {
+    const start = this.lists.waiting + priorityPart(priority)
+    return { start, end: prefixEnd(start) }
+  }
+
+  /** Returns the priority in the key of an active entry. */
+  priorityAt(key: Key): number {
+    return decodePart(key, this.lists.active.length).part as number
   }
 
   /** Returns the `runSuffix` in the key of an active entry. */

@@ -29,7 +29,7 @@
  * dispatches of different workers can conflict.
  */
 import * as Cause from "effect/Cause"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -60,6 +60,7 @@ import type { JobStates } from "../stored/states/JobStates.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
+import { LendPlace, LentPlaces } from "./LentPlaces.ts"
 import type { Running } from "./runWorker.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 
@@ -71,6 +72,8 @@ export interface Dispatched<A, B> {
   readonly handlers: LeasedHandlers<ActiveJob<A>>
   /** Set if the worker shares its concurrency with other workers. It needs one permit for each job that it takes. */
   readonly permits: SharedPermits | undefined
+  /** A priority that more urgent jobs must not starve (`SharingOptions`). */
+  readonly fairPriority: number | undefined
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
   readonly open: (
@@ -123,6 +126,8 @@ interface DispatchResult<A, B> {
   readonly exists: Cell | undefined
   /** How many jobs the limits allowed the dispatch to take. */
   readonly allowed: number
+  /** Set if the dispatch took only jobs of this priority. */
+  readonly priority: number | undefined
 }
 
 const failedWaitBackoff = "1 second"
@@ -162,6 +167,9 @@ export class Dispatcher<A, B> {
   private controls: Cell | undefined | "limited"
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
   private beganMillis: number | undefined
+  private readonly lent: LentPlaces
+  /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
+  private owesTurn = false
   private isStopping = false
   private willNotify = false
   /** The fiber that waits for a wake-up. */
@@ -178,9 +186,26 @@ export class Dispatcher<A, B> {
   private readonly forkUnder: (session: Sessions.Session) => Fork
 
   constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
+    const { base, limits } = queue
+    // After an error that is no outage, the queue counts as closed. If the error lasts, the next dispatch reports it.
+    const ask = (step: (tx: TxView) => boolean) =>
+      despiteOutages(base.store, base.operation("worker.lend", step)).pipe(
+        Effect.orElseSucceed(() => false),
+        Effect.provideContext(context)
+      )
+    const untilLimited = ask((tx) => {
+      if (!limits.isLimited(tx)) throw retry
+      return true
+    })
+    this.lent = new LentPlaces({
+      notify: this.notifySoon,
+      untilClosed: Effect.raceFirst(running.stopping.await, untilLimited),
+      isOpen: ask((tx) => !limits.isLimited(tx))
+    })
+    const ofHandlers = Context.add(context, LendPlace, this.lent.lend)
     this.fork = Effect.runForkWith(context)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
-      Effect.runForkWith(addHolderSession(context, session))
+      Effect.runForkWith(addHolderSession(ofHandlers, session))
     )
     this.queue = queue
     this.concurrency = concurrency
@@ -190,7 +215,8 @@ export class Dispatcher<A, B> {
   /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
     const { permits } = this.queue
-    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, this.concurrency - this.running.size)
+    const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
+    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
     const free = permits?.reserve(this.notify, wanted) ?? wanted
     // The worker was woken for a job, but this process has no free permit. Another process may have capacity. So the
     // worker goes to `busy`, because a dispatch in that state wakes another worker.
@@ -228,7 +254,8 @@ export class Dispatcher<A, B> {
       "worker.take",
       base.operation("worker.take", (tx) => this.write(tx, dispatch))
     )
-    const started = Effect.flatMap(committed, ({ taken, value: { allowed, exists, lost } }) => {
+    const started = Effect.flatMap(committed, ({ taken, value }) => {
+      const { allowed, exists, lost } = value
       open = []
       for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
       if (dispatch.leaves !== undefined) this.idleKey = undefined
@@ -238,7 +265,7 @@ export class Dispatcher<A, B> {
         this.recalls = this.recalls.filter((key) => !done.includes(key))
       }
       if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(dispatch.session))
-      if (exists !== undefined) return this.startTaken(dispatch, allowed, exists, taken?.[0])
+      if (exists !== undefined) return this.startTaken(dispatch, value, exists, taken?.[0])
       // The session has ended, so the dispatch took nothing. The next dispatch gets a new session.
       this.state = "unknown"
       return Sessions.renew(base.store, dispatch.session)
@@ -272,13 +299,14 @@ export class Dispatcher<A, B> {
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
     const allowed = exists === undefined ? 0 : this.admit(tx, dispatch)
+    const priority = allowed > 0 ? this.priorityInTurn(tx, dispatch) : undefined
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
-      if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started)
+      if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started, priority)
       if (!isKnown) addCleanup(tx, session, cells)
       // This must be the commit's first take, because `runDispatch` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
-      cells.take(tx, allowed, session.id, started)
+      cells.take(tx, allowed, session.id, started, priority)
       for (const job of recalled) cells.recall(tx, job)
       if (dispatch.joinsIdle) cells.idleWorkers.join(tx, this.idleKeyOf(dispatch))
     }
@@ -290,6 +318,7 @@ export class Dispatcher<A, B> {
     return {
       allowed,
       exists,
+      priority,
       lost: complete(tx, succeeded).filter(({ job }) => !job.isCompleted)
     }
   }
@@ -308,14 +337,27 @@ export class Dispatcher<A, B> {
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
   }
 
+  /** Returns `fairPriority` if it has the turn, and a job of it waits. A take for recalled jobs must find them all. */
+  private priorityInTurn(tx: TxView, { recalls }: Dispatch<A, B>): number | undefined {
+    const { cells, fairPriority } = this.queue
+    if (!this.owesTurn || recalls.length > 0) return undefined
+    return tx.peek({ ...cells.waitingRange(fairPriority), limit: 1 }).length > 0 ? fairPriority : undefined
+  }
+
   /** If the queue has a rate limit, records the starts of the jobs that a dispatch will take. */
-  private recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
+  private recordStarts(
+    tx: TxView,
+    allowed: number,
+    recalled: ReadonlyArray<StoredJob>,
+    started: number,
+    priority: number | undefined
+  ): void {
     const { cells, limits } = this.queue
     // Jobs that have missed their deadline don't start, so they don't count. Otherwise they would use up the rate
     // limit, and the jobs behind them would miss their deadlines, too.
     const isInTime = ({ metadata }: StoredJob) => !missesDeadline(metadata, started)
     limits.recordStarts(tx, () => {
-      const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { limit: allowed })]
+      const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { ...cells.waitingRange(priority), limit: allowed })]
       return Math.min(allowed, jobs.filter(isInTime).length)
     })
   }
@@ -334,11 +376,11 @@ export class Dispatcher<A, B> {
    */
   private startTaken(
     dispatch: Dispatch<A, B>,
-    count: number,
+    { allowed, priority }: DispatchResult<A, B>,
     exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
-    const { base, cells, handlers, open } = this.queue
+    const { base, cells, fairPriority, handlers, open } = this.queue
     const { joinsIdle, session, started } = dispatch
     this.known = { session, exists }
     if (joinsIdle) this.idleKey = this.idleKeyOf(dispatch)
@@ -357,7 +399,11 @@ export class Dispatcher<A, B> {
     const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
       dispatch.isHandedOver = true
-      this.state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
+      const isFull = entries.length === allowed || mayBeCut(entries)
+      // A take of one priority does not tell whether other jobs wait.
+      this.state = isFull || priority !== undefined ? "busy" : joinsIdle ? "idle" : "unknown"
+      this.owesTurn =
+        isFull && fairPriority !== undefined && entries.every((it) => cells.priorityAt(it.key) < fairPriority)
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
         if ("unreadable" in job) unreadable = job
@@ -387,13 +433,17 @@ export class Dispatcher<A, B> {
         const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
         this.endAlone(job, isByItself ? interruptedByItself : exit)
       }
-      // The next dispatch is triggered in a microtask, so that all handlers that end together share it.
-      if (!this.willNotify) queueMicrotask(this.notify)
-      this.willNotify = true
+      this.notifySoon()
     })
     // The worker may have stopped while this handler's fiber started. The fiber was not in `running` yet, and has
     // missed the interruption.
     if (this.running.isGraceOver) fiber.interruptUnsafe()
+  }
+
+  /** Triggers the next dispatch in a microtask, so that all handlers that end together share it. */
+  private readonly notifySoon = (): void => {
+    if (!this.willNotify) queueMicrotask(this.notify)
+    this.willNotify = true
   }
 
   private readonly notify = (): void => {

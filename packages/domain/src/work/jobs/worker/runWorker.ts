@@ -36,9 +36,12 @@ export const WorkerStopping = /* @__PURE__ */ Context.Reference<Latch.Latch>("@w
   defaultValue: () => Latch.makeUnsafe()
 })
 
-/** The options of a worker that shares its `concurrency` with those of other stores. */
+/** The options by which Weft's own workers share their `concurrency`. */
 export interface SharingOptions extends WorkerOptions {
+  /** Shares it with the workers of other stores. */
   readonly permits?: SharedPermits | undefined
+  /** Shares it with the jobs of this priority: after a take that more urgent jobs have filled, these get the next. */
+  readonly fairPriority?: number | undefined
 }
 
 /** The loops of a worker that run jobs, or those of its scheduler. */

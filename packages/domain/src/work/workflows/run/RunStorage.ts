@@ -31,10 +31,14 @@ type Run = RunState & { readonly compensationLog: CompensationLog; readonly owne
 /** Most changes of the journal, and most starts and stops of children, in one commit. */
 const maxChanges = 200
 
+/** `announceSleep` covers so many milliseconds more than its sleep, so that a fast loop rarely pays a commit for it. */
+const announcedAheadMillis = 60_000
+
 export class RunStorage {
   private readonly run: Run
   private readonly limit = new StepLimit(maxChanges)
   private hasAdvanced = false
+  private announcedMillis = 0
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -129,6 +133,16 @@ export class RunStorage {
     if (job.attempts === 1 || this.hasAdvanced) return
     yield* job.saveCheckpoint(journal.size)
     yield* Tx.onCommit(Effect.sync(() => void (this.hasAdvanced = true)))
+  }
+
+  /**
+   * A loop that sleeps in its run keeps its job active for hours, and `weft problems` would report that it hangs. So the
+   * job's progress says until when the run may be asleep. Returns the commit for that, if one is needed.
+   */
+  announceSleep(untilMillis: number): Effect.Effect<void, JobLost | StoreError, Store> | undefined {
+    if (untilMillis <= this.announcedMillis) return undefined
+    this.announcedMillis = untilMillis + announcedAheadMillis
+    return this.run.job.progress(this.announcedMillis)
   }
 
   get unsaved(): ReadonlyArray<Change> {

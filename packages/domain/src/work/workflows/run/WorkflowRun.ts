@@ -72,6 +72,10 @@ export class WorkflowRun implements RunState {
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
+  /** `false` if the run has lent its place in the worker, and won't get it back. It then leaves, as at a stop. */
+  hasPlace = true
+  /** Whether the run has suspended although it had more to do. The next run is then due at once. */
+  hasLeftEarly = false
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly compensationLog: CompensationLog = new CompensationLog(this)
@@ -138,6 +142,10 @@ export class WorkflowRun implements RunState {
    */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
+  }
+
+  get mustLeave(): boolean {
+    return this.stopped.isOpen() || !this.hasPlace
   }
 
   get lastEventMillis(): number {

@@ -11,7 +11,8 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
-import { isTimer, labelOf } from "../stored/entries.ts"
+import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
+import { isTimer, isWork, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
@@ -96,6 +97,20 @@ const noteUnsettled = (run: WorkflowRun): void => {
     journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
 }
 
+/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`patches.ts`). */
+export const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
+  for (const { label, path, state } of waits.values()) {
+    const own = !isWork(label) || state._tag === "waitsForData" ? [label] : []
+    for (const each of [...path.slice(0, -1).map(labelIn), ...own])
+      if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
+  }
+}
+
+const watchInbox = ({ storage }: WorkflowRun): Action => {
+  storage.inbox = "watched"
+  return Effect.forkScoped(storage.watchInbox)
+}
+
 /**
  * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
  * `listenAfterMillis`, this first stores all changes, and starts to watch the inbox.
@@ -111,12 +126,25 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
     run.waits.size === 0
       ? run.owned.namesIn("stopping").length > 0
       : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
-  if ((lasts || expectsSignal) && storage.inbox !== "watched") {
-    storage.inbox = "watched"
-    return Effect.forkScoped(storage.watchInbox)
-  }
+  if ((lasts || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
   if (storage.inbox === "read") storage.inbox = "unknown"
   return run.nextChange(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis) - nowMillis)
+}
+
+/**
+ * Like `wait`, but another execution may use the run's place in the worker meanwhile. This stands in for a suspension,
+ * so it first stores what that would.
+ */
+const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
+  const { journal, nowMillis, storage } = run
+  noteUnsettled(run)
+  noteAwaited(run)
+  if (mustSave(run) || journal.hasUnsaved("later")) return storage.save()
+  if (storage.inbox !== "watched") return watchInbox(run)
+  const announce = storage.announceSleep(untilMillis)
+  if (announce !== undefined) return announce
+  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis))
+  return Effect.map(returned, (hasPlace) => void (run.hasPlace = hasPlace))
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
@@ -158,15 +186,19 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return checkRoom(run, move.waits.length) ?? start(run, move.waits)
     case "wait":
       return wait(run, fiber, move.untilMillis)
+    case "lend":
+      return checkRoom(run, 0) ?? lend(run, fiber, move.untilMillis)
     case "stall": {
       const [first] = run.waits.values()
       const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
       return Effect.andThen(run.storage.save(), Effect.fail(error))
     }
     case "suspend":
+    case "leave":
       // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
       // must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
+      run.hasLeftEarly = move._tag === "leave"
       return checkRoom(run, 0) ?? suspend(run)
   }
 }

@@ -34,7 +34,8 @@ import type { WorkflowRun } from "./WorkflowRun.ts"
  * - `release`, `releaseAll`: stop children and queued items (`OwnedWork.ts`).
  * - `revive`: discards the stored event of a wait, because that event no longer fits.
  * - `passHistory`: gives up on the stored events before a position, because today's code does not ask for them.
- * - `wait`: stays in this process until something changes. `suspend`: ends the run, and a later run goes on.
+ * - `wait`: stays in this process until something changes. `lend`: does so without a place in the worker.
+ * - `suspend`: ends the run, and a later run goes on. `leave`: does so although the run has more to do.
  * - `stall`: fails the job, because the code lacks a compensation that must run.
  */
 export type Move =
@@ -44,8 +45,8 @@ export type Move =
   | { readonly _tag: "interruptCoroutine"; readonly coroutine: Coroutine }
   | { readonly _tag: "passHistory"; readonly until: number }
   | { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> }
-  | { readonly _tag: "wait"; readonly untilMillis: number }
-  | { readonly _tag: "readInbox" | "releaseAll" | "interruptFunction" | "stall" | "suspend" }
+  | { readonly _tag: "wait" | "lend"; readonly untilMillis: number }
+  | { readonly _tag: "readInbox" | "releaseAll" | "interruptFunction" | "stall" | "suspend" | "leave" }
 
 /** The event in which the function gets the interrupt of its execution. */
 export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
@@ -62,6 +63,12 @@ const patienceMillis = 1_000
  * Without a limit on the sum, a loop of short sleeps would keep other executions from running.
  */
 const maxSleepInRunMillis = 1_000
+
+/**
+ * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its place. If each
+ * round of a loop caused a replay, the cost would grow with the square of their number.
+ */
+const longJournal = { minEntries: 60, maxMillis: 60_000 }
 
 /**
  * A parent with more than `minChildren` children does not suspend at once, but waits for the next child to end:
@@ -445,10 +452,22 @@ const keepsRun = (coroutine: Coroutine): boolean =>
 /** Whether the run stays for the sleep that ends at `dueMillis`. */
 const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
   let millis = dueMillis - nowMillis
-  for (const { at, value } of journal.all("clock").values())
+  for (const { at, value } of journal.all("clock").values()) {
     if (at >= startMillis && value <= nowMillis) millis += value - at
+    if (millis > maxSleepInRunMillis) return false
+  }
   return millis <= maxSleepInRunMillis
 }
+
+/**
+ * Whether the run lends its place until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
+ * fault is reported then, or the next run starts it again.
+ */
+const lendsFor = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>
+  journal.size > longJournal.minEntries &&
+  Math.floor(dueMillis - nowMillis) <= longJournal.maxMillis &&
+  !mustLeave &&
+  ![...waits.values()].some(({ state }) => state._tag === "paused")
 
 /**
  * Nothing can be given or started. Decides whether the run waits in this process, or suspends. `dueMillis` is the end
@@ -474,7 +493,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
     hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
   )
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
-  return stay ?? { _tag: "suspend" }
+  return stay ?? (lendsFor(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
 }
 
 /** Returns when the first sleep ends that is due after `afterMillis`, or `Infinity`. */
@@ -500,10 +519,10 @@ const decide = (run: WorkflowRun): Move => {
 }
 
 /**
- * Replaces a move when the worker is shutting down. The steps that run may finish, and may start their inner waits. No
+ * Replaces a move when the worker is shutting down, or the run has lost its place. The steps that run may finish, and may start their inner waits. No
  * other step starts, and the run suspends as soon as it can.
  */
-const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move => {
+const leave = (run: WorkflowRun, move: Move): Move => {
   const waits = [...run.waits.values()]
   const parts = start(
     run,
@@ -511,12 +530,12 @@ const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move 
   )
   if (parts !== undefined) return parts
   const isBusy = waits.some((wait) => isInFlight(run, wait))
-  if (move._tag === "wait") return isBusy || run.coroutines.absent().some(keepsRun) ? move : { _tag: "suspend" }
-  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "suspend" }
+  if (move._tag === "wait") return isBusy || run.coroutines.absent().some(keepsRun) ? move : { _tag: "leave" }
+  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "leave" }
 }
 
 export const nextMove = (run: WorkflowRun): Move => {
   const move = decide(run)
-  const isLeaving = run.stopped.isOpen() && run.state._tag !== "collecting"
+  const isLeaving = run.mustLeave && run.state._tag !== "collecting"
   return isLeaving && (move._tag === "start" || move._tag === "wait") ? leave(run, move) : move
 }

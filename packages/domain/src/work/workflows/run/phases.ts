@@ -18,13 +18,13 @@ import { capitalize } from "effect/String"
 import * as Workflow from "effect/workflow/Workflow"
 import { messageOf } from "../../../data/collections/queue/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
-import { isWork, labelIn, labelOf, type Repair } from "../stored/entries.ts"
+import { labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
-import { drive, lacksCompensations } from "./drive.ts"
+import { drive, lacksCompensations, noteAwaited } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -80,15 +80,6 @@ const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
     choices: Object.assign({}, ...halts.map(({ choices }) => choices))
   }
 
-/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`patches.ts`). */
-const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
-  for (const { label, path, state } of waits.values()) {
-    const own = !isWork(label) || state._tag === "waitsForData" ? [label] : []
-    for (const each of [...path.slice(0, -1).map(labelIn), ...own])
-      if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
-  }
-}
-
 /** Says what a run that has just closed is waiting for. */
 const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
   const { journal, nowMillis } = run
@@ -98,7 +89,7 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
     journal.put("begun", name, { at: run.resumed.get(name)?.cameMillis ?? nowMillis, value: "waiting" }, "later")
   for (const { state } of waits)
     if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
-  if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
+  if (run.hasLeftEarly) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   // A coroutine that waits for a semaphore or a queue in memory most likely depends on another coroutine, whose signal
   // will wake the execution. In case it does not, the execution also runs again after a while.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
@@ -191,7 +182,7 @@ const finalize = Effect.fnUntraced(function* (
       if (pause._tag === "Halted") return allOf([...halts, pause])
       // If the worker is shutting down, suspend instead of halting, so that the next worker runs the other
       // compensations.
-      return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
+      return run.mustLeave ? pause : (allOf(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
     else run.compensationLog.recordDone(finalizer)

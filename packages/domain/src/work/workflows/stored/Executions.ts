@@ -58,6 +58,12 @@ export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("Workfl
   readonly [HasAdvice] = true
 }
 
+/**
+ * The priority of an execution's first job. Wake-ups have the default, so they don't wait behind a batch of starts. The
+ * worker takes turns between the two (`fairPriority`), so they don't starve the starts either.
+ */
+export const startPriority = 1
+
 /** The longest backoff of a stalled execution, in milliseconds. */
 export const maxBackoffMillis = 60_000
 
@@ -194,7 +200,7 @@ export class Executions {
     if (result !== undefined) return false
     // An operator may have removed the job. The steps in the journal belong to the first payload.
     if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
-    if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
+    if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1], priority: startPriority })
     return !exists
   })
 

@@ -1,0 +1,84 @@
+/**
+ * Lets a handler that only waits *lend* its place in its worker's `concurrency` to another job. A workflow does so
+ * during a short sleep, if a suspension would cost a long replay. The job stays active meanwhile.
+ *
+ * Only the dispatcher gives places back, and only between two dispatches. So a lender and a job that is being taken
+ * never get the same place. While both want places, they take turns, so neither starves the other.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+
+/** Most handlers of one worker that have lent their places. Each keeps its memory, and an entry in the active list. */
+export const maxLentPlaces = 1_000
+
+/**
+ * Lends the handler's place until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
+ * can't stay: the worker stops or has `maxLentPlaces`, or the queue is paused or has a limit. The handler then has no
+ * place, and must end without further work.
+ */
+type Lend = (wait: Effect.Effect<unknown>) => Effect.Effect<boolean>
+
+export const LendPlace = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/LendPlace", {
+  defaultValue: () => () => Effect.succeed(false)
+})
+
+/** What the lenders need of their worker. */
+interface Worker {
+  /** Tells the dispatcher that a place is free, or wanted. */
+  readonly notify: () => void
+  /** Waits until the worker stops, or the queue is paused or has a limit. */
+  readonly untilClosed: Effect.Effect<unknown>
+  /** Whether the queue is neither paused nor limited now. */
+  readonly isOpen: Effect.Effect<boolean>
+}
+
+export class LentPlaces {
+  private readonly worker: Worker
+  /** A latch for each lender, which opens when it has a place again. */
+  private readonly lenders = new Set<Latch.Latch>()
+  /** The lenders that want a place, the first to ask first. */
+  private readonly returning = new Set<Latch.Latch>()
+  private hasTurn = true
+
+  constructor(worker: Worker) {
+    this.worker = worker
+  }
+
+  get size(): number {
+    return this.lenders.size
+  }
+
+  readonly lend: Lend = (wait) =>
+    Effect.suspend(() => {
+      if (this.size >= maxLentPlaces) return Effect.succeed(false)
+      const { isOpen, notify, untilClosed } = this.worker
+      const place = Latch.makeUnsafe()
+      const join = (set: Set<Latch.Latch>) =>
+        Effect.map(
+          Effect.sync(() => set.add(place)),
+          notify
+        )
+      // `untilClosed` learns of a pause a little later. No work may start after a pause has committed, so ask again.
+      const returned = Effect.andThen(Effect.all([join(this.lenders), wait, join(this.returning), place.await]), isOpen)
+      return Effect.ensuring(
+        Effect.raceFirst(returned, Effect.as(untilClosed, false)),
+        Effect.sync(() => this.forget(place))
+      )
+    })
+
+  private forget(place: Latch.Latch): void {
+    this.lenders.delete(place)
+    this.returning.delete(place)
+  }
+
+  /** Gives up to `free` places back, unless the dispatcher `wantsJobs` and has the turn. Returns how many are left. */
+  giveBack(free: number, wantsJobs: boolean): number {
+    if (free <= 0) return 0
+    const places = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []
+    this.hasTurn = places.length < free
+    for (const place of places) this.forget(place)
+    for (const place of places) place.openUnsafe()
+    return free - places.length
+  }
+}

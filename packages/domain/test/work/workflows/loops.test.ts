@@ -1,0 +1,147 @@
+/** A run with a long journal stays for its short sleeps and lends its place. Nothing in a worker starves the rest. */
+import { assert } from "@effect/vitest"
+import { Effect, Schedule } from "effect"
+import { Activity } from "effect/workflow"
+import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, type Code, law, millisOf } from "./laws.ts"
+
+type Scenario = Effect.Success<ReturnType<typeof scenario>>
+
+const range = (length: number) => Array.from({ length }, (_, i) => i)
+
+/** The cheapest way to a long journal. */
+const longJournal = beside(...range(61).map((i) => sleep(`fill ${i}`, 1)))
+
+const polls = (look: Code, millis: number, rounds = 1_000) =>
+  Effect.forEach(range(rounds), (i) => all(step(`look ${i}`, look), sleep(`poll ${i}`, millis)))
+
+const startMany = ({ call, workflow }: Scenario, count: number) =>
+  Effect.forEach(range(count), (i) => call(workflow.execute({ key: `${i}` }, { discard: true })))
+
+const queue = executions.queue("Law")
+
+const inAttempt36 = Activity.CurrentAttempt.use((n) => (n < 36 ? Effect.fail("down") : Effect.void))
+
+for (const [what, loop] of Object.entries({
+  "a loop that polls each minute": polls(Effect.void, 60_000, 36),
+  "a long retry": Activity.retry(step("call", inAttempt36), { schedule: Schedule.spaced("5 seconds") })
+}))
+  law(`${what} has no more runs once its journal is long`, function* ({ log, note }) {
+    const it = yield* scenario(() => all(note("run"), loop))
+    yield* Effect.all([it.work, it.result])
+    assert.isAtMost(log.length, 31)
+  })
+
+law("a long journal suspends for a sleep of more than a minute", function* () {
+  const it = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.strictEqual(yield* it.state, "suspended")
+})
+
+law("a run that has lent its place gets a signal and an interrupt at once", function* ({ does, log }) {
+  const it = yield* scenario(() =>
+    all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("went"), sleep("nap", 60_000))
+  )
+  yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
+  assert.deepStrictEqual([log, (yield* it.job)?.state], [["went"], "active"])
+  assert.isBelow(yield* millisOf(all(it.interrupt, Effect.exit(it.result)) as Effect.Effect<void>), 1_000)
+})
+
+law("a run stores its sleep and its waits before it lends its place", function* () {
+  const it = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.isDefined(yield* executions.entry(["Law", it.id], "clock", "DurableClock/limit"))
+  const awaited = yield* executions.journal.keys({ prefix: ["Law", it.id, "awaited"] })
+  assert.isTrue(awaited.some(([, , , label]) => label.endsWith("go")))
+})
+
+law("a loop hides no mistake beside it", function* ({ does }) {
+  const it = yield* scenario(() => all(longJournal, beside(polls(Effect.void, 5_000), all(does("a"), does("a")))))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.strictEqual(yield* it.state, "failed")
+})
+
+law("runs that have lent their places delay neither a new one nor a stop, and keep their times", function* () {
+  const nap = all(longJournal, sleep("nap", 30_000))
+  const it = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
+  const { stop } = yield* it.work
+  yield* Effect.all([startMany(it, 3), aWhile])
+  assert.strictEqual((yield* queue.counts).active, 3)
+  assert.isBelow(yield* millisOf(it.result), 1_000)
+  assert.isBelow(yield* millisOf(stop), 1_000)
+  assert.strictEqual((yield* queue.counts).delayed, 3)
+})
+
+law("loops and a batch share the places, and never exceed them", function* () {
+  let [busy, most] = [0, 0]
+  const done = { loop: 0, batch: 0 }
+  const work = (kind: keyof typeof done) =>
+    Effect.suspend(() => {
+      most = Math.max(most, ++busy)
+      return Effect.map(Effect.sleep(1_000), () => {
+        busy--
+        done[kind]++
+      })
+    })
+  const loop = all(longJournal, polls(work("loop"), 1_100))
+  const it = yield* scenario((key) => (key.startsWith("loop") ? loop : step("one", work("batch"))), { concurrency: 2 })
+  for (const i of range(6)) yield* it.call(it.workflow.execute({ key: `loop ${i}` }, { discard: true }))
+  yield* Effect.all([it.work, Effect.sleep("8 seconds"), startMany(it, 30)])
+  done.loop = done.batch = 0
+  yield* Effect.sleep("12 seconds")
+  assert.strictEqual(most, 2)
+  assert.isAtLeast(Math.min(done.loop, done.batch), 8)
+})
+
+for (const [what, limits] of Object.entries({
+  maxActive: { maxActive: 5 },
+  "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
+}))
+  law(`under ${what}, a long journal suspends`, function* ({ log, note }) {
+    const it = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.strictEqual(yield* it.state, "suspended")
+    yield* it.result
+    assert.deepStrictEqual(log, ["run", "run"])
+  })
+
+law("a pause suspends a run that has lent its place, until the queue is resumed", function* ({ does, log }) {
+  const it = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
+  yield* Effect.all([it.work, it.start, aWhile, queue.pause, aWhile])
+  assert.strictEqual(yield* it.state, "suspended")
+  yield* Effect.sleep("1 minute")
+  assert.deepStrictEqual(log, [])
+  yield* Effect.all([queue.resume, it.result])
+})
+
+law("a pause holds back a run that waits for a place, and loses no wake-up", function* ({ does, log }) {
+  const waits = all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
+  const it = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
+  yield* Effect.all([it.work, it.start, aWhile, startMany(it, 1), aWhile, it.send("go"), aWhile, queue.pause])
+  yield* Effect.sleep("10 seconds")
+  assert.deepStrictEqual(log, [])
+  assert.isBelow(yield* millisOf(Effect.andThen(queue.resume, it.result)), 1_000)
+})
+
+for (const [where, options] of Object.entries({
+  "two places": { concurrency: 2 },
+  maxActive: { maxActive: 2 },
+  "a rate limit": { rateLimit: { max: 2, per: 1_000 } }
+})) {
+  const slow = Effect.sleep(1_000)
+
+  law(`with ${where}, neither a sleep nor a signal waits for a batch`, function* () {
+    const waits = all(sleep("nap", 2_000), signal("go"))
+    const it = yield* scenario((key) => (key === "a" ? waits : step("one", slow)), options)
+    yield* Effect.all([it.start, startMany(it, 40), it.work, Effect.sleep("6 seconds")])
+    assert.strictEqual(yield* it.state, "suspended")
+    assert.isBelow(yield* millisOf(Effect.andThen(it.send("go"), it.result)), 2_500)
+  })
+
+  law(`with ${where}, endless wake-ups don't starve a new execution`, function* () {
+    const it = yield* scenario((key) => (key === "a" ? Effect.void : polls(slow, 1_100)), options)
+    yield* Effect.all([startMany(it, 10), it.work, Effect.sleep("12 seconds")])
+    assert.isAbove((yield* queue.counts).waiting, 2)
+    assert.isBelow(yield* millisOf(it.result), 2_500)
+  })
+}
