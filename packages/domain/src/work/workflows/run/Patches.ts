@@ -1,6 +1,6 @@
 /**
- * What a run knows about the *patches* of its execution: the steps that deploys have added behind `patched`
- * (`operations/patches.ts`). An execution has *taken* a patch if the stored answer is `true`.
+ * What a run knows about the steps that deploys have added behind `patched` (`operations/patches.ts`). An execution has
+ * taken such a patch if the stored answer is `true`.
  *
  * A taken patch binds all code. In a rolling deploy or after a rollback, code that lacks a new approval would pay out
  * what that has refused. So a run that has not come to a taken patch does not begin what follows it, and leaves the
@@ -9,12 +9,18 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { isWork, labelIn, labelOf, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
 import { describe } from "../stored/timeline.ts"
 import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
 import type { Coroutine } from "./Coroutine.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
+import type { RunState } from "./RunState.ts"
+
+interface Run extends RunState {
+  coroutineOf(fiber: AnyFiber): Coroutine
+  abandon(cause: Cause.Cause<unknown>): Effect.Effect<never>
+}
 
 /** Returns the labels of the waits that an entry shows to have begun. */
 const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
@@ -30,7 +36,7 @@ const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<s
 }
 
 export class Patches {
-  private readonly run: WorkflowRun
+  private readonly run: Run
   /** The patches that earlier runs have taken, and to which this run has not come yet. */
   private readonly unknown = new Map<string, TakenPatch>()
   private cachedBegun: WaitNames | undefined
@@ -41,7 +47,7 @@ export class Patches {
   /** What this run has named as following each new step. `isFirstYes`: no earlier run had chosen to run that step. */
   readonly asked = new Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>()
 
-  constructor(run: WorkflowRun) {
+  constructor(run: Run) {
     this.run = run
     for (const [name, { value }] of run.journal.all("patch")) {
       this.answered.add(`step ${name}`)
