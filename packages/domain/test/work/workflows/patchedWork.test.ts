@@ -223,3 +223,10 @@ law("old code does the work that a taken patch does not name", function* ({ log,
   yield* afterDeploy(all(patched("check", { before: { step: "pay" } }), old), old)
   assert.deepStrictEqual(log, ["pack"])
 })
+
+// After a child, the check hashes a key. The run may commit meanwhile, and a stored sleep would count as begun.
+law("old code stores nothing of the sleep at which it stalls", function* ({ log, does }) {
+  const [first, rest] = [(yield* others([])).child("first"), all(sleep("nap", 10), does("pay"))]
+  yield* afterDeploy(all(first, patched("check", { before: { sleep: "nap" } }), signal("go")), all(first, rest))
+  assert.deepStrictEqual(log, [])
+})
