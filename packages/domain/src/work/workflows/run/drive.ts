@@ -12,7 +12,7 @@ import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
-import { isTimer, isWork, labelIn, labelOf } from "../stored/entries.ts"
+import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
@@ -97,10 +97,10 @@ const noteUnsettled = (run: WorkflowRun): void => {
     journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
 }
 
-/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`patches.ts`). */
+/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`Patches.ts`). */
 export const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
-  for (const { label, path, state } of waits.values()) {
-    const own = !isWork(label) || state._tag === "waitsForData" ? [label] : []
+  for (const { label, name, path, state, work } of waits.values()) {
+    const own = (work === undefined && !isTimer(name)) || state._tag === "waitsForData" ? [label] : []
     for (const each of [...path.slice(0, -1).map(labelIn), ...own])
       if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
   }

@@ -1,0 +1,104 @@
+/**
+ * What a run knows about the steps that deploys have added behind `patched` (`operations/patches.ts`). An execution has
+ * taken such a patch if the stored answer is `true`.
+ *
+ * A taken patch binds all code. In a rolling deploy or after a rollback, code that lacks a new approval would pay out
+ * what that has refused. So a run that has not come to a taken patch does not begin what follows it, and leaves the
+ * execution to another worker.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { AnyFiber } from "../../../stm/interop/fibers.ts"
+import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
+import { isWork, labelIn, labelOf, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
+import { describe } from "../stored/timeline.ts"
+import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
+import type { Coroutine } from "./Coroutine.ts"
+import type { RunState } from "./RunState.ts"
+
+interface Run extends RunState {
+  coroutineOf(fiber: AnyFiber): Coroutine
+  abandon(cause: Cause.Cause<unknown>): Effect.Effect<never>
+}
+
+/** Returns the labels of the waits that an entry shows to have begun. */
+const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
+  const signal = labelOf("signal", name)
+  if (kind === "step" || kind === "begun") return [labelOf("step", name)]
+  if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
+  // The entry of a signal from outside only shows its arrival.
+  if (kind === "signal") return isWork(signal) ? [signal] : []
+  if (kind === "awaited") return [name]
+  // The cast is right, because the kind of an entry says what it has.
+  const events = kind === "events" ? (value as Values["events"]) : []
+  return events.flatMap(([how, path]) => (how === "forgotten" ? path : path.map(labelIn)))
+}
+
+export class Patches {
+  private readonly run: Run
+  /** The patches that earlier runs have taken, and to which this run has not come yet. */
+  private readonly unknown = new Map<string, TakenPatch>()
+  private cachedBegun: WaitNames | undefined
+  /** The waits to which this run has come. */
+  readonly reached = new WaitNames()
+  /** The wait names of the new steps for which earlier runs have asked, whether or not they have skipped them. */
+  readonly answered = new Set<string>()
+  /** What this run has named as following each new step. `isFirstYes`: no earlier run had chosen to run that step. */
+  readonly asked = new Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>()
+
+  constructor(run: Run) {
+    this.run = run
+    for (const [name, { value }] of run.journal.all("patch")) {
+      this.answered.add(`step ${name}`)
+      if (value !== false) this.unknown.set(name, value)
+    }
+  }
+
+  /** The waits that earlier runs have begun. */
+  get begun(): WaitNames {
+    return (this.cachedBegun ??= new WaitNames(this.run.journal.loaded.flatMap(begunBy)))
+  }
+
+  /** Names the compensation, the steps and the races around a coroutine, the innermost last. */
+  around({ path }: Coroutine): ReadonlyArray<string> {
+    const { state } = this.run
+    const waits = path.map(labelIn).map(waitNameOf)
+    return state._tag === "finalizing" ? [`undo ${state.undoes}`, ...waits] : waits
+  }
+
+  noteAsked(name: string, next: ReadonlyArray<string>, isFirstYes: boolean): void {
+    this.unknown.delete(name)
+    if (!this.asked.has(name)) this.asked.set(name, { next, isFirstYes })
+  }
+
+  /**
+   * Called when a coroutine comes to a wait, before anything of that is stored or started. Stalls the execution if the
+   * wait follows a taken patch that this code lacks.
+   */
+  admit(label: string): Effect.Effect<void> {
+    const reach = Effect.sync(() => this.reached.add(label))
+    if (this.unknown.size === 0) return reach
+    return Effect.andThen(Effect.provideService(this.check(label), WorkflowInstance, this.run.instance), reach)
+  }
+
+  private check(label: string) {
+    return Effect.gen({ self: this }, function* () {
+      const { run } = this
+      if (this.begun.hasLabel(label)) return
+      const coroutine = run.coroutineOf(yield* Effect.fiber)
+      // The function of an execution that is interrupted or being undone starts nothing, and must be able to end.
+      if (coroutine.step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
+      const [here, around] = [new WaitNames([label]), this.around(coroutine)]
+      for (const [name, { next, within }] of this.unknown) {
+        // A replay does not run a step, a race or a compensation that has ended. So even new code misses a patch inside.
+        if (within !== undefined && !around.includes(within)) continue
+        if (!(yield* here.hasAny(next))) continue
+        // A later deploy has removed the call of `patched`, and kept the new step.
+        if (yield* this.reached.hasAny(waitKinds.map((kind) => `${kind} ${name}`))) continue
+        const text = `${run.label} has stalled, because this code comes to ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. Deploy code that calls patched with that name first, or interrupt the execution`
+        return yield* run.abandon(Cause.fail(new UnreadableWork(text)))
+      }
+    })
+  }
+}
