@@ -36,6 +36,7 @@ import { CompensationLog } from "./CompensationLog.ts"
 import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
+import { Patches } from "./Patches.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
 import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
@@ -72,7 +73,12 @@ export class WorkflowRun implements RunState {
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
+  /** `false` if the run has lent its place in the worker, and won't get it back. It then leaves, as at a stop. */
+  hasPlace = true
+  /** Whether the run has suspended although it had more to do. The next run is then due at once. */
+  hasLeftEarly = false
   readonly history: History
+  readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
   readonly compensationLog: CompensationLog = new CompensationLog(this)
   readonly failures = new Failures()
@@ -121,6 +127,7 @@ export class WorkflowRun implements RunState {
     this.instance = WorkflowInstance.initial(workflow, job.id)
     this.journal = journal
     this.history = new History(journal.events)
+    this.patches = new Patches(this)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
     this.lastEvent = { millis: nowMillis }
@@ -138,6 +145,10 @@ export class WorkflowRun implements RunState {
    */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
+  }
+
+  get mustLeave(): boolean {
+    return this.stopped.isOpen() || !this.hasPlace
   }
 
   get lastEventMillis(): number {
@@ -348,6 +359,7 @@ export class WorkflowRun implements RunState {
   private *outcomeSteps(request: Request, schemas: Schemas, path: Path | undefined) {
     const { kind, name } = request
     const label = labelOf(kind, name)
+    yield* this.patches.admit(label)
     const entry = yield* this.ask(request, path)
     const exit = yield* this.decode(label, schemas, entry)
     const coroutine = this.coroutineOf(yield* Effect.fiber)
