@@ -74,6 +74,18 @@ it.each([
     "sum(total) FROM invoices UNION ALL SELECT sum(fee)::numeric(38, 2) FROM invoices",
     "119.89 15"
   ],
+  [
+    "sum(fee)::numeric(38, 0) AS total FROM invoices UNION ALL SELECT total AS other FROM invoices",
+    "::numeric(38, 2)",
+    "sum(fee)::numeric(38, 2) AS total FROM invoices UNION ALL SELECT total AS other FROM invoices",
+    "15 19.49 100.4"
+  ],
+  [
+    "0::numeric(38, 0) AS total, coalesce(total, sum(fee)) FROM invoices WHERE paid GROUP BY invoices.total",
+    "::numeric(38, 2)",
+    "0::numeric(38, 0) AS total, coalesce(total, sum(fee)::numeric(38, 2)) FROM invoices WHERE paid GROUP BY invoices.total",
+    "0,19.49"
+  ],
   [running("0"), "::numeric(38, 2)", running("0::numeric(38, 2)"), "119.89"],
   [
     "coalesce(sum(total)::numeric(38, 2), sum(fee)) FROM invoices",

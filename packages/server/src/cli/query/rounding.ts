@@ -52,20 +52,26 @@ const names = (written: Node, type: Node): boolean => {
   return width !== undefined && Number(scale?.literal.text ?? 0) === scaleOf(type)
 }
 
-/** Returns the casts that the query has at a location. An alias there, as in `WHERE cents > 0`, stands for its cast. */
-const castsAt = (location: number, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> => {
-  const here = syntax.filter((node) => node["query_location"] === location)
-  const aliases = here.flatMap((node) => node["column_names"] ?? []).map(folded)
-  return syntax.filter(
-    (node) => node["class"] === "CAST" && (here.includes(node) || aliases.includes(folded(node["alias"])))
-  )
+/**
+ * Returns the casts that the query has where the plan has one. An alias there, as in `WHERE cents > 0`, stands for its
+ * cast in the same SELECT, unless the operand is a column of that name.
+ */
+const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> => {
+  const here = syntax.filter((node) => node["query_location"] === cast["query_location"])
+  const aliases = here
+    .flatMap(({ column_names: parts }) => (parts?.length === 1 ? [folded(parts[0])] : []))
+    .filter((name) => name !== folded(cast["children"][0].alias))
+  const select = syntax.findLast((node) => node["select_list"] && nodesOf(node).includes(here[0]!))
+  const listed: ReadonlyArray<Node> = select?.["select_list"] ?? []
+  const named = listed.filter(({ alias }) => aliases.includes(folded(alias)))
+  return [...here, ...named].filter((node) => node["class"] === "CAST")
 }
 
 /** Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must fit, too. */
 const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
   // SUMMARIZE rounds its own figures, with casts that have no location.
   if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")
-  const types = castsAt(cast["query_location"], syntax).flatMap((written) => nodesOf(written["type_expr"]))
+  const types = castsAt(cast, syntax).flatMap((written) => nodesOf(written["type_expr"]))
   return types.some((written) => names(written, to))
 }
 
