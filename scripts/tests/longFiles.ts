@@ -16,6 +16,7 @@ const takingLong = [
   "packages/backends/test/redis/quiet.test.ts",
   "packages/domain/test/admin/Backup.test.ts",
   "packages/domain/test/admin/archive.test.ts",
+  "packages/domain/test/admin/checkUpdates.test.ts",
   "packages/domain/test/admin/fences.test.ts",
   "packages/domain/test/data/collections/follow.test.ts",
   "packages/domain/test/data/collections/indexDeploys.test.ts",

@@ -94,6 +94,9 @@ it.effect("entries that can't be updated don't hide one that stops the start", (
   }).pipe(inMemory)
 )
 
+const plannedWith = (fallback: Effect.Effect<string>) =>
+  Schema.Struct({ name: text, plan: text.pipe(Schema.withDecodingDefaultKey(fallback)) })
+
 const defaults = {
   constant: Effect.succeed("free"),
   "constant that suspends": Effect.as(
@@ -107,8 +110,7 @@ const defaults = {
 for (const [name, fallback] of Object.entries(defaults)) {
   it.live(`check refuses only a default that gives two results: a ${name}`, () =>
     Effect.gen(function* () {
-      const plan = text.pipe(Schema.withDecodingDefaultKey(fallback))
-      const Planned = Schema.Struct({ name: text, plan })
+      const Planned = plannedWith(fallback)
       const user = { name: "Ada" }
       yield* mapOf(Schema.Array(Named)).set(0, [user])
       yield* DJobs.make("jobs", { value: Named }).add(user)
@@ -128,6 +130,55 @@ for (const [name, fallback] of Object.entries(defaults)) {
     }).pipe(inMemory)
   )
 }
+
+for (const [name, fallback] of Object.entries(defaults)) {
+  it.live(`check also tests the defaults of the Schema that a migration converts from: a ${name}`, () =>
+    Effect.gen(function* () {
+      yield* mapOf(Named).set(0, { name: "Ada" })
+      const toTier = Migrations.migration(plannedWith(fallback), ({ name, plan }) => ({ name, tier: plan }))
+      const errors = yield* errorsOf(mapOf(Schema.Struct({ name: text, tier: text }), toTier))
+      if (name.startsWith("constant")) assert.isEmpty(errors)
+      else assert.match(errors.join(), /A default .* another result each time/)
+    }).pipe(inMemory)
+  )
+}
+
+for (const [by, plan] of Object.entries({
+  fields: { fields: ["plan"] as const },
+  of: { key: text, of: (user: { readonly plan: string }) => [user.plan] }
+})) {
+  it.effect(`an index by ${by} notices a changed default, also without a check`, () =>
+    Effect.gen(function* () {
+      const usersWith = (fallback: string, version = 1) =>
+        DMap.indexed("map", {
+          key,
+          value: plannedWith(Effect.succeed(fallback)),
+          indexes: { plan: { ...plan, version } }
+        })
+      yield* mapOf(Named).set(0, { name: "Ada" })
+      yield* usersWith("free").set(1, { name: "Bob", plan: "paid" })
+      yield* gives(usersWith("free").by.plan.count(), 2)
+      const basic = { equals: "basic" }
+      yield* fails(usersWith("basic").by.plan.count(basic), "SchemaMismatch", /a default .*`version: 2`/)
+      yield* gives(usersWith("basic", 2).by.plan.count(basic), 1)
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("check reports a field that a document has dropped from an object that an update can remove", () =>
+  Effect.gen(function* () {
+    const [Before, value] = [Schema.Record(text, Noted), Schema.Record(text, Named)]
+    yield* DDoc.make("doc", { value: Before, initial: {} }).set({ ada: noted })
+    const doc = DDoc.make("doc", { value, initial: {} })
+    const replace = () => ({ bob: { name: "Bob" } })
+    yield* fails(doc.update(replace), "Undecodable", /would lose/)
+    assert.match((yield* errorsOf(doc)).join(), /has dropped the field/)
+    yield* start(doc)
+    const mended = DDoc.make("doc", { value, initial: {}, migrations: [Migrations.migration(Before, (all) => all)] })
+    yield* gives(errorsOf(mended), [])
+    yield* mended.update(replace)
+  }).pipe(inMemory)
+)
 
 it.effect("a store that has missed a change and its reversal opens, also with still older values", () =>
   Effect.gen(function* () {

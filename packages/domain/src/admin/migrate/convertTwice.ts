@@ -42,7 +42,10 @@ const differs = ({ by, key }: Conversion): StoreError => {
   const [subject, advice] =
     by === "migration"
       ? ["The migration of", "Compute the result only from the old value"]
-      : ["A default or a transformation in the Schema of", "Make each default a constant"]
+      : [
+          "A default or a transformation in the Schema of",
+          "Make each default a constant, also in the old Schema of a migration"
+        ]
   const message =
     `${subject} ${formatEntry(key)} gives another result each time, so two reads of that value would differ. It is unchanged. ` +
     `${advice}. For a random token or the current time, add an optional field instead, and fill it with an update of each entry`

@@ -338,9 +338,10 @@ export class CollectionValues<A> {
       return this.lossOf(tx, value, key, codec)?.()
     }
     const result = this.rememberFor(value, key, () => this.decodeByReading(tx, reading, value, key, codec))
-    // A value of this process's own schema was stored with its defaults.
-    if (number !== this.registration.schemasIn(tx.store).number && reading?.how !== "adopted")
-      this.onConversion?.({ by: "default", codec, key, result, again: () => codec.decode(new Value(value.bytes), key) })
+    // A value of this process's own schema was stored with its defaults. Only a transformation can refuse it now.
+    const isOwn = number === this.registration.schemasIn(tx.store).number
+    if (isOwn && !codec.isTransformed) return undefined
+    if (!isOwn && reading?.how !== "adopted") this.noteDefaults(codec, value, key, () => result)
     try {
       this.encodeAs(0, result, key, codec)
     } catch (error) {
@@ -348,6 +349,13 @@ export class CollectionValues<A> {
       throw error
     }
     return this.lossOf(tx, value, key, codec)?.()
+  }
+
+  /** Tells `Migrations.check` of a read that may have filled in a default. */
+  private noteDefaults(codec: Codec<any>, value: Value, key: Key, read: () => unknown): void {
+    if (this.onConversion === undefined || !codec.isTransformed) return
+    const again = () => codec.decode(new Value(value.bytes), key)
+    this.onConversion({ by: "default", codec, key, result: read(), again })
   }
 
   /**
@@ -380,6 +388,8 @@ export class CollectionValues<A> {
 
   /** Decodes a value with the given codec, such as that of a migration. Ignores the value's schema number. */
   decodeIgnoringSchema(codec: Codec<any>, value: Value, key: Key): any {
+    // A migration may modify its argument, so the comparison needs another copy.
+    this.noteDefaults(codec, value, key, () => this.runCodec(undefined, new Value(value.bytes), key, codec))
     return this.runCodec(undefined, value, key, codec)
   }
 

@@ -181,6 +181,7 @@ class Impl<A> implements DDoc<A, any> {
       },
       defaultsOf: node.hasDefault ? (cells) => handleOf(node).#join(cells, () => null) : undefined,
       codecAt: (key) => handleOf(node).#leafAt(key)?.cell.codec,
+      isRemovable: (key) => node.isRemovable(decodeFrom(key, base.items.length) as ReadonlyArray<string>),
       split: (tx, value) => handleOf(node).#encode(tx, value)
     })
     return { handle: handleOf(node), migration }

@@ -18,7 +18,7 @@ import { encodeString, schemaNumberOf } from "../../../core/values/ValueCodec.ts
 import type { Codec } from "../../schema/Codec.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
-import { newerReads } from "../../schema/newerValues.ts"
+import { newerReads, wouldLoseFields } from "../../schema/newerValues.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection, Examiner } from "../base/Collection.ts"
 
@@ -30,6 +30,8 @@ export interface Division {
   readonly defaultsOf: ((cells: ReadonlyArray<Item>) => unknown) | undefined
   /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
   readonly codecAt: (key: Key) => Codec<any> | undefined
+  /** Whether an update can remove an object around a cell. */
+  readonly isRemovable: (key: Key) => boolean
   /** Encodes the parts of an object of the current Schema. */
   readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
 }
@@ -79,7 +81,9 @@ export class DocMigration {
       if (converted !== undefined) return loss
       if (key === this.marker) return void this.examineDefaults(tx)
       const codec = this.division.codecAt(key)
-      return codec === undefined ? "kept" : this.base.values.examine(tx, value, key, codec)
+      if (codec !== undefined) return this.base.values.examine(tx, value, key, codec)
+      // An update keeps an unknown leaf, but fails if it removes the object around that leaf and adds another.
+      return this.division.isRemovable(key) ? wouldLoseFields(key, schemaNumberOf(value.bytes)) : "kept"
     }
   }
 

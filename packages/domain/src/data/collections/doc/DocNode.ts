@@ -6,11 +6,12 @@
  * An optional object exists as long as a cell has its prefix. An empty object has no leaves, and would read as absent.
  * So it gets a cell of its own, with the value `{}`.
  */
-import * as Option from "effect/Option"
+import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { cellPath, of as shapeOf, type Shape } from "../../../core/values/Shape.ts"
 import { Codec } from "../../schema/Codec.ts"
+import { defaultOf, type InStruct, inStructOf } from "../../schema/defaults.ts"
 import { isBranch, unwrapOptional } from "./branches.ts"
 
 const Empty = Schema.Struct({})
@@ -30,7 +31,7 @@ export class DocNode {
    * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
-  private readonly inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
+  private readonly inStruct: InStruct | undefined
   private cachedShape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
@@ -40,8 +41,7 @@ export class DocNode {
     if (!isBranch(ast)) {
       this.codec = new Codec(this.schema)
       this.cell = { schema: this.schema, codec: this.codec }
-      const mayLack = !this.isOptional && SchemaAST.isOptional(SchemaAST.toEncoded(given))
-      this.inStruct = mayLack ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(given) }) : undefined
+      this.inStruct = isEntry ? undefined : inStructOf(given)
       return
     }
     this.cell = { schema: Empty, codec: new Codec(Empty) }
@@ -66,8 +66,7 @@ export class DocNode {
    * none.
    */
   withoutCell(): Option.Option<unknown> {
-    const read = this.inStruct && Schema.decodeUnknownExit(this.inStruct)({})
-    return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
+    return defaultOf(this.inStruct)
   }
 
   /** Whether a required leaf in this part may lack its cell. */
@@ -83,6 +82,12 @@ export class DocNode {
   isLeftOut(value: unknown): boolean {
     const written = this.inStruct && Schema.encodeUnknownExit(this.inStruct)({ field: value })
     return written?._tag === "Success" && !("field" in written.value)
+  }
+
+  /** Whether an update can remove an object on this path, such as an entry of a record. */
+  isRemovable([first, ...rest]: ReadonlyArray<string>): boolean {
+    const child = first === undefined ? undefined : this.child(first)
+    return child !== undefined && (child.isOptional || child.isRemovable(rest))
   }
 
   child(key: string): DocNode | undefined {

@@ -16,6 +16,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
+import * as Formatter from "effect/Formatter"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -25,6 +26,7 @@ import { fieldOf } from "../../../core/values/Shape.ts"
 import { thenPause } from "../../../stm/store/thenPause.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { defaultsIn } from "../../schema/defaults.ts"
 import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
@@ -168,16 +170,19 @@ const codeOf = (functions: ReadonlyArray<unknown>): number =>
 
 /** Returns what code the cells of an index depend on. */
 export const codeOfIndex = ({ codec, registration }: Indexes["base"], { fields, of, sum }: Keyed<any, any>) => {
-  const { shape } = codec!
+  const { schema, shape } = codec!
   const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
   const roots = functions.length === 0 ? rootsOf(fields!) : undefined
   const migrations = registration.migrations.filter((each) => !areKept(roots, each.shape, shape)).map(({ up }) => up)
   const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
+  const mayUseDefault = roots === undefined || roots.some(isTransformed)
+  // A changed default changes the keys of the entries that don't store its field.
+  const defaults = mayUseDefault ? defaultsIn(schema.ast).map((each) => Formatter.format(each)) : []
   return {
     roots,
-    hasCode: roots === undefined || migrations.length > 0 || roots.some(isTransformed),
-    code: codeOf([...functions, ...migrations]),
-    codeWithoutMigrations: codeOf(functions)
+    hasCode: mayUseDefault || migrations.length > 0,
+    code: codeOf([...functions, ...defaults, ...migrations]),
+    codeWithoutMigrations: codeOf([...functions, ...defaults])
   }
 }
 
