@@ -143,27 +143,24 @@ for (const [name, fallback] of Object.entries(defaults)) {
   )
 }
 
-for (const [by, plan] of Object.entries({
-  fields: { fields: ["plan"] as const },
-  of: { key: text, of: (user: { readonly plan: string }) => [user.plan] }
-})) {
-  it.effect(`an index by ${by} notices a changed default, also without a check`, () =>
-    Effect.gen(function* () {
-      const usersWith = (fallback: string, version = 1) =>
-        DMap.indexed("map", {
-          key,
-          value: plannedWith(Effect.succeed(fallback)),
-          indexes: { plan: { ...plan, version } }
-        })
-      yield* mapOf(Named).set(0, { name: "Ada" })
-      yield* usersWith("free").set(1, { name: "Bob", plan: "paid" })
-      yield* gives(usersWith("free").by.plan.count(), 2)
-      const basic = { equals: "basic" }
-      yield* fails(usersWith("basic").by.plan.count(basic), "SchemaMismatch", /a default .*`version: 2`/)
-      yield* gives(usersWith("basic", 2).by.plan.count(basic), 1)
-    }).pipe(inMemory)
-  )
-}
+it.effect("an index notices a changed default, also without a check", () =>
+  Effect.gen(function* () {
+    const usersWith = (fallback: string, version = 1) =>
+      DMap.indexed("map", {
+        key,
+        value: plannedWith(Effect.succeed(fallback)),
+        indexes: { field: { fields: ["plan"], version }, of: { key: text, of: (user) => [user.plan], version } }
+      })
+    // Each process compares the first and the last entries anyway, so only one in the middle needs the default.
+    yield* usersWith("free").setMany(Array.from({ length: 200 }, (_, id) => [id, { name: "Bob", plan: "paid" }]))
+    yield* mapOf(Named).set(100, { name: "Ada" })
+    for (const name of ["field", "of"] as const) yield* gives(usersWith("free").by[name].count({ equals: "free" }), 1)
+    const basic = { equals: "basic" }
+    for (const name of ["field", "of"] as const)
+      yield* fails(usersWith("basic").by[name].count(basic), "SchemaMismatch", /a default .*`version: 2`/)
+    yield* gives(usersWith("basic", 2).by.field.count(basic), 1)
+  }).pipe(inMemory)
+)
 
 it.effect("check reports a field that a document has dropped from an object that an update can remove", () =>
   Effect.gen(function* () {
