@@ -28,6 +28,7 @@ import { hasSameContent, withMetadataOf, withoutMetadata } from "../../core/valu
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { type Codec, unmigratable } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
+import { hasDefault } from "./defaults.ts"
 import type { Reading } from "./Comparison.ts"
 import { isStoredAlike, readKept } from "./keptFields.ts"
 import type { PreparedMigration } from "./Migration.ts"
@@ -389,7 +390,8 @@ export class CollectionValues<A> {
   /** Decodes a value with the given codec, such as that of a migration. Ignores the value's schema number. */
   decodeIgnoringSchema(codec: Codec<any>, value: Value, key: Key): any {
     // A migration may modify its argument, so the comparison needs another copy.
-    this.noteDefaults(codec, value, key, () => this.runCodec(undefined, new Value(value.bytes), key, codec))
+    if (hasDefault(codec.schema.ast))
+      this.noteDefaults(codec, value, key, () => this.runCodec(undefined, new Value(value.bytes), key, codec))
     return this.runCodec(undefined, value, key, codec)
   }
 

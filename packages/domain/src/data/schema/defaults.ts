@@ -1,4 +1,5 @@
 /** Finds the defaults of a Schema: what it makes of required fields that a stored value lacks. */
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
@@ -19,12 +20,17 @@ export const defaultOf = (inStruct: InStruct | undefined): Option.Option<unknown
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }
 
-/** Returns the defaults of the fields at any depth, except behind `Schema.suspend`. */
-export const defaultsIn = (root: SchemaAST.AST): ReadonlyArray<unknown> => {
+/** Returns the fields that may have a default, at any depth, except behind `Schema.suspend`. */
+const defaultedIn = memoize((root: SchemaAST.AST): ReadonlyArray<InStruct> => {
   const fields: Array<SchemaAST.PropertySignature> = []
   rewriteAll(root, (ast) => {
     if (ast._tag === "Objects") fields.push(...ast.propertySignatures)
     return ast
   })
-  return fields.flatMap(({ type }) => Option.toArray(defaultOf(inStructOf(type))))
-}
+  return fields.flatMap(({ type }) => inStructOf(type) ?? [])
+})
+
+export const hasDefault = (ast: SchemaAST.AST): boolean => defaultedIn(ast).length > 0
+
+export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<unknown> =>
+  defaultedIn(ast).flatMap((field) => Option.toArray(defaultOf(field)))
