@@ -42,6 +42,7 @@ import { handleJob } from "./handleJob.ts"
 import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
+import { sendOnce } from "./operations/commands.ts"
 import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
@@ -164,14 +165,14 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
-  const interrupt = (how: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) => {
-    const ref: Ref = [workflow._tag, id]
-    const isDone = Tx.transact(executions.resume(ref, how))
-    return guarded(
-      shared,
-      Effect.flatMap(isDone, (it) => (it ? Effect.void : dieIfUnknown(shared, ref, "interrupted")))
-    )
-  }
+  const interrupt = (how: "safe" | "unsafe") =>
+    Effect.fnUntraced(function* (workflow: Workflow.Any, id: string) {
+      const ref: Ref = [workflow._tag, id]
+      const command = Effect.flatMap(executions.resume(ref, how), (isFound) =>
+        isFound ? Effect.void : dieIfUnknown(shared, ref, "interrupted")
+      )
+      yield* guarded(shared, sendOnce(yield* runOf(shared), `${how} interrupt to ${ref.join("/")}`, command))
+    })
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
@@ -297,7 +298,8 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
     const complete = item?.store.engine === store.engine ? item.complete : Effect.void
     const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
-    yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
+    const what = `signal ${name} to ${workflowName}/${executionId}`
+    yield* guarded(shared, sendOnce(run, what, Effect.andThen(complete, signal)))
   })
   // The engine of `makeUnsafe` would decode each stored outcome itself, and turn one that it can't read into a defect.
   // So `engine` below replaces `activityExecute`, `deferredResult` and `deferredDone`. The three stubs that

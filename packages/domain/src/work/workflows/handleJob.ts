@@ -56,7 +56,7 @@ const durations = Metric.histogram("weft_workflow_millis", {
 })
 
 /**
- * Reads the journal and the inbox, and creates the run. If the execution has halted, this run is its resume, so it
+ * Reads the journal and the inbox, and creates the run. If the execution has halted and was resumed, this
  * deletes the stored failures that have caused the halt. Also returns a `question` if an operator must first decide
  * which steps run again (`reopen.ts`).
  */
@@ -90,7 +90,7 @@ const load = Effect.fnUntraced(function* (
   const question = isReopened ? reopen(journal, halt?.isChosen ? halt.forget : undefined) : undefined
   // If the execution was interrupted instead of resumed, the failures are kept. The replay must then take the same path
   // as before, so that it registers the same compensations. A failed compensation is always repeated.
-  if (!isReopened && halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
+  if (!isReopened && halt?.isResumed && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
     journal.forget(halt.forget)
   journal.remove("halt", "", "now")
   const run = new WorkflowRun(shared, workflow, job, journal, yield* WorkerStopping, yield* now)

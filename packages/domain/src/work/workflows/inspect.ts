@@ -336,7 +336,9 @@ export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: s
   const resumeOne = Effect.fnUntraced(function* (id: string) {
     if ((yield* readFailureId(found, id)) !== seen.get(id)) return false
     const halt = yield* executions.entry([tag, id], "halt")
-    return halt && Resume.needsStep(halt.value) ? "left" : yield* queue.retry(id)
+    if (halt && Resume.needsStep(halt.value)) return "left"
+    yield* executions.markResumed([tag, id])
+    return yield* queue.retry(id)
   }, Tx.transact)
   const outcomes = yield* Effect.forEach(ids, resumeOne, { concurrency: 32 })
   return { resumed: outcomes.filter((it) => it === true).length, left: ids.filter((_, i) => outcomes[i] === "left") }

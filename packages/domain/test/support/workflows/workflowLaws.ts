@@ -19,6 +19,33 @@ const undone = <R>(self: Effect.Effect<unknown, never, R>) =>
 
 const laws = [
   {
+    name: "workflows: wake-ups and new executions take turns",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      const it = yield* scenario(
+        (key) => Effect.andThen(key.startsWith("old") ? signal("go") : Effect.void, logged(log, key.slice(0, 3))),
+        { concurrency: 1 }
+      )
+      const start = (key: string) => it.call(it.workflow.execute({ key }, { discard: true }))
+      const queue = executions.queue("Law")
+      const ids = yield* Effect.forEach(["old 1", "old 2", "old 3"], start)
+      const { stop } = yield* it.work
+      yield* waitUntil(
+        "all are suspended",
+        Effect.map(queue.counts, ({ delayed }) => delayed === 3)
+      )
+      yield* stop
+      yield* Effect.forEach(["new 1", "new 2", "new 3"], start)
+      yield* Effect.forEach(ids, (id) => Tx.transact(executions.signal(["Law", id], "go", { value: "go" })))
+      yield* it.work
+      yield* waitUntil(
+        "all have ended",
+        Effect.map(executions.ended.size, (size) => size === 6)
+      )
+      assert.deepEqual(log, ["old", "new", "old", "new", "old", "new"])
+    })
+  },
+  {
     name: "workflows: starts, signals and interrupts join the caller's transaction, and a replay repeats no step",
     run: Effect.gen(function* () {
       const log: Array<string> = []

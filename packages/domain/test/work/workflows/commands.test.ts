@@ -3,9 +3,11 @@ import { assert } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
 import { Activity } from "effect/workflow"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { openProcess } from "../../support/FarStore.ts"
 import {
   executions,
   scenario,
@@ -120,3 +122,18 @@ law(
     assert.deepStrictEqual([yield* present.keys(), (yield* inspect.summaryOf(found)).counts.suspended], [[], 0])
   }
 )
+
+law("a resume of all that have failed leaves one that fails anew meanwhile", function* ({ log, note }) {
+  const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
+  yield* all(it.work, it.start, aWhile)
+  // Each commit of the command is late. Another operator resumes the execution before it arrives.
+  const { backend } = (yield* Store).engine
+  const commit: typeof backend.commit = (requests) =>
+    Effect.andThen(Effect.sleep("5 seconds"), backend.commit(requests))
+  const slow = yield* openProcess({ ...backend, commit })
+  const [{ resumed }] = yield* Effect.all([slow.run(inspect.resumeFailed(found)), Effect.delay(it.resume, 1_000)], {
+    concurrency: 2
+  })
+  yield* aWhile
+  assert.deepStrictEqual([resumed, log], [0, ["charge", "charge"]])
+})

@@ -106,3 +106,16 @@ law("a child is removed only after all above it have ended", function* ({ does, 
   yield* it.call(child("bob"))
   assert.deepStrictEqual(log, ["pay", "pay"])
 })
+
+law("a failed grandchild that was removed starts anew, and its parent repeats nothing", function* ({ does, log }) {
+  let account: Code = Effect.fail("no account")
+  const it = yield* family({
+    a: () => child("team"),
+    team: () => all(does("fee"), child("bob")),
+    bob: () => all(does("check"), step("account", account))
+  })
+  yield* Effect.flip(it.result)
+  account = Effect.void
+  yield* all(it.remove("bob"), it.anew, it.result)
+  assert.deepStrictEqual(log, ["fee", "check", "check"])
+})

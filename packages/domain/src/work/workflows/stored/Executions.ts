@@ -75,6 +75,9 @@ const retry = Schedule.min([Schedule.exponential("200 millis"), Schedule.spaced(
 type Limits = Pick<DJobs.MakeOptions<never, never, never>, "maxActive" | "rateLimit">
 type Queue = DJobs.DJobs<Suspension, unknown, Store, unknown, number>
 
+/** Whether the execution of this job has failed, and waits for an operator. */
+export const hasFailed = ({ state }: DJobs.Job<unknown>): boolean => state === "dead" || state === "cancelled"
+
 export const together = { concurrency: "unbounded" } as const
 
 export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
@@ -208,12 +211,13 @@ export class Executions {
    * Starts a child for `parent`, whose journal has no outcome of it. If the child has an outcome already, returns that.
    * Otherwise the parent will get the outcome as a signal.
    *
-   * `earlier` is the parent's entry from an earlier start of the same child. It is given if the parent has stopped the
+   * `entry` is the parent's entry from an earlier start of the same child. It is given if the parent has stopped the
    * child since, or if a resume has deleted the child's outcome.
    */
   readonly startChild = Effect.fnUntraced(
     { self: this },
-    function* (ref: Ref, payload: Schema.Json, parent: Ref, earlier: Owned | undefined) {
+    function* (ref: Ref, payload: Schema.Json, parent: Ref, entry: Owned | undefined) {
+      const earlier = entry?.isRemoved ? undefined : entry
       const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
       // The cast is right, because each result is an outcome.
       if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
@@ -343,6 +347,15 @@ export class Executions {
     )
   }
 
+  /** Lets the next run of a failed execution repeat what has failed. */
+  markResumed(ref: Ref) {
+    return Effect.flatMap(this.entry(ref, "halt"), (halt) =>
+      halt
+        ? this.journal.set([...ref, "halt", ""], { ...halt, value: { ...halt.value, isResumed: true } })
+        : Effect.void
+    )
+  }
+
   /**
    * Lets an execution run once more, even if it has failed or is running. With `interrupt`, that run ends it. Returns
    * `false` if the execution has ended or does not exist.
@@ -356,6 +369,7 @@ export class Executions {
       const key = [...ref, "interrupt", name] as const
       if (!(yield* this.has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
     }
+    if (job === undefined || hasFailed(job)) yield* this.markResumed(ref)
     if (interrupt === "unsafe" && job?.state === "active") yield* this.queue(workflow).cancel(id)
     const value = Option.getOrElse(job?.value ?? Option.none(), () => ({}))
     yield* this.queue(workflow).add(value, { id, onDuplicate: "debounce", delay: 0 })

@@ -42,11 +42,17 @@ export const Repair = Schema.Struct({
 })
 export type Repair = typeof Repair.Type
 
-/** Why an execution has failed and stopped. With `isChosen`, an operator has set `forget`. */
+/**
+ * Why an execution has failed and stopped. With `isChosen`, an operator has set `forget`.
+ *
+ * Only with `isResumed` does the next run repeat anything. The halt is stored before the job is dead, so a crash or a
+ * stop between the two leads to a next run, too.
+ */
 export type Halt = Repair & {
   readonly defect: Schema.Json
   readonly isInCompensation: boolean
   readonly isChosen?: true
+  readonly isResumed?: true
 }
 
 /**
@@ -56,11 +62,13 @@ export type Halt = Repair & {
  * still come. `stopped`: no outcome will come.
  *
  * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
+ * `isRemoved`: somebody has removed the child, so that it may start anew (`remove.ts`).
  */
-export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
-  | { readonly child: Ref }
-  | { readonly item: readonly [queue: string, id: string] }
-)
+export type Owned = {
+  readonly state: "running" | "released" | "stopping" | "stopped"
+  readonly isUndone?: true
+  readonly isRemoved?: true
+} & ({ readonly child: Ref } | { readonly item: readonly [queue: string, id: string] })
 
 /** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
 export type CompensationState = "open" | "owed" | "done"
@@ -120,6 +128,8 @@ export interface Values {
   readonly owned: Owned
   /** A child that this execution has started, but does not own, and so never stops. */
   readonly detached: Ref
+  /** A signal or an interrupt that the function has sent outside a step (`commands.ts`). */
+  readonly sent: null
   /** Its name is the label of what the compensation undoes. */
   readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
@@ -151,6 +161,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "signal",
   "owned",
   "detached",
+  "sent",
   "compensation",
   "finalizers",
   "events",

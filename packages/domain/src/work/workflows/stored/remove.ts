@@ -73,6 +73,16 @@ const makeOrphan = Effect.fnUntraced(function* (executions: Executions, owner: R
   yield* executions.setParents(it.child, parents.all, owner, { isUndone })
 })
 
+/** Lets the parents start a child anew, if they run again. Without this mark, they refuse, as after its expiry. */
+const markRemoved = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const name = childSignal(ref)
+  for (const parent of (yield* executions.parents(ref)).all) {
+    const entry = yield* executions.entry(parent, "owned", name)
+    if (entry === undefined || entry.value.isRemoved) continue
+    yield* executions.journal.set([...parent, "owned", name], { ...entry, value: { ...entry.value, isRemoved: true } })
+  }
+})
+
 /** Returns the key of an execution in `ended`, and its children. `undefined` if there is no such execution. */
 const prepare = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
   const [{ result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
@@ -95,6 +105,11 @@ export const removeExecution = Effect.fnUntraced(function* (executions: Executio
       yield* Effect.forEach(children, (child) => makeOrphan(executions, ref, child), together)
   }, Tx.transact)
   yield* Effect.forEach(Arr.chunksOf(found.children, maxOrphans), orphan)
-  while (yield* Tx.transact(Effect.andThen(checkAncestors(executions, ref), executions.deleteSome(found.key))));
+  const deleteSome = Effect.gen(function* () {
+    yield* checkAncestors(executions, ref)
+    if (yield* executions.ended.has(found.key)) yield* markRemoved(executions, ref)
+    return yield* executions.deleteSome(found.key)
+  })
+  while (yield* Tx.transact(deleteSome));
   return true
 })

@@ -112,6 +112,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal)])])
   for (const label of [...compensated, ...named]) journal.remove("compensation", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
+  for (const name of isUndone ? [...journal.all("sent").keys()] : []) journal.remove("sent", name, "now")
   journal.remove("undo", "", "now")
   journal.put("repair", "", { at, value: { forget: [], choices: {} } }, "now")
   // `unsaved` is called for its side effect: it turns the new events into entries. So they are stored before the

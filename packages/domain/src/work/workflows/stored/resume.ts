@@ -10,7 +10,7 @@ import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { type Halt, isFailure, type Ref } from "./entries.ts"
-import { type Executions, together } from "./Executions.ts"
+import { type Executions, hasFailed, together } from "./Executions.ts"
 
 /** The name of a workflow on the command line. */
 export const nameOf = (engine: string, tag: string): string => (engine === "workflow" ? tag : `${engine}/${tag}`)
@@ -36,11 +36,9 @@ export const stepsOf = ({ choices }: Halt): ReadonlyArray<string> => [
 
 type Job = DJobs.Job<unknown>
 
-const isFailed = ({ state }: Job): boolean => state === "dead" || state === "cancelled"
-
 /** Tells one failure of an execution from its next. It is "" unless the execution's job has failed. */
 export const failureIdOf = (job: Job | undefined): string =>
-  job !== undefined && isFailed(job) ? `${job.startedMillis}/${job.finishedMillis}` : ""
+  job !== undefined && hasFailed(job) ? `${job.startedMillis}/${job.finishedMillis}` : ""
 
 export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
   Effect.map(executions.queue(tag).get(id), (job) => failureIdOf(Option.getOrUndefined(job)))
@@ -48,7 +46,7 @@ export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
 /** Returns why a resume repeats nothing, or `undefined` if it does. */
 const whyIdle = (job: Job | undefined, failureId: string): string | undefined => {
   if (job === undefined) return undefined
-  if (isFailed(job))
+  if (hasFailed(job))
     return failureIdOf(job) === failureId ? undefined : "it has failed anew meanwhile. Look at that failure first"
   if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it waits for a worker already"
   if (job.failure !== undefined) return undefined
@@ -90,7 +88,7 @@ const resumeSeen = Effect.fnUntraced(function* (
     yield* executions.wake(ref)
     return { isResumed: false, idle: because(idle) }
   }
-  if (entry === undefined || (job !== undefined && !isFailed(job))) {
+  if (entry === undefined || (job !== undefined && !hasFailed(job))) {
     if (steps?.some((step) => step !== none) !== true) return { isResumed: yield* executions.resume(ref) }
     if (!(yield* executions.journal.has([...ref, "start", ""]))) return { isResumed: false }
     return yield* refuse(
