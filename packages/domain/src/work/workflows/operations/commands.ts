@@ -3,17 +3,16 @@
  * replay could otherwise approve or stop a new execution with the same key, or repeat a compensation that has failed.
  */
 import * as Effect from "effect/Effect"
-import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { idOf } from "../run/History.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { now, together } from "../stored/Executions.ts"
 
 /** Commits `command` together with a journal entry, unless an earlier run has. `what` names it and its receiver. */
-export const sendOnce = Effect.fnUntraced(function* <E>(
+export const sendOnce = Effect.fnUntraced(function* <E, R>(
   run: WorkflowRun | undefined,
   what: string,
-  command: Effect.Effect<unknown, E, Store>
+  command: Effect.Effect<unknown, E, R>
 ) {
   if (run === undefined || (yield* CurrentStep) !== undefined) return yield* Effect.asVoid(Tx.transact(command))
   const { history, journal, storage } = run
