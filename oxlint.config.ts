@@ -133,6 +133,7 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
   "work/workflows/",
   "admin/",
   "partitions/",
+  "tenants/",
   "effect/",
   "public/"
 ].map((level) => [level].flat())

@@ -60,7 +60,7 @@ export {
   Undecodable,
   UnsupportedEffect
 } from "./backend/StoreError.ts"
-export * as Namespaces from "./stm/store/Namespaces.ts"
+export * as Namespaces from "./tenants/Namespaces.ts"
 export * as Partitions from "./partitions/Partitions.ts"
 export { Transaction } from "./stm/kernel/Transaction.ts"
 export * as Tx from "./stm/Tx.ts"

@@ -19,9 +19,9 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as LayerMap from "effect/LayerMap"
 import * as Scope from "effect/Scope"
-import type { Backend } from "../../backend/Backend.ts"
-import { buildOnStore, type LayerOption } from "./buildOnStore.ts"
-import { Store, type StoreOptions } from "./Store.ts"
+import type { Backend } from "../backend/Backend.ts"
+import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
+import { Store, type StoreOptions } from "../stm/store/Store.ts"
 
 /** Options of `Service`. */
 export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
