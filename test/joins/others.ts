@@ -12,7 +12,7 @@ export const others: Record<string, string> = {
   "It changes no data, and reads what is committed. The guide lists it.": `
     DJobs.toSql DMap.storedIndexes StoreStatics.outcome View.current`,
   "It needs a workflow engine. See manage.test.ts and patches.test.ts of the workflows.": `
-    WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.resume`,
+    WeftWorkflow.get WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.resume`,
   "The user implements it, or only Weft calls it.": `
     BackendKit.checkFormat BackendKit.epochAfter BackendKit.outcomeOf BackendKit.sealRequest BackendKit.select
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse
