@@ -61,6 +61,21 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
     })
   )
 
+/**
+ * Returns a function that gives each name a store in memory, for the option `backend` of `Namespaces` in a test. Unlike
+ * with `layer`, a store keeps its data while it is closed, for as long as you keep the function.
+ *
+ * - Cost: as `layer`, for each name that was ever opened.
+ */
+export const byName = (options: Options = {}): ((name: string) => Layer.Layer<Backend>) => {
+  const stores = new Map<string, Backend["Service"]>()
+  return (name) =>
+    Layer.sync(Backend, () => {
+      if (!stores.has(name)) stores.set(name, Backend.of(of(new Machine(options))))
+      return stores.get(name)!
+    })
+}
+
 const capabilities = (machine: Machine): Capabilities => ({
   name: "inproc",
   durability: "memory",

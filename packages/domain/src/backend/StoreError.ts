@@ -107,9 +107,10 @@ export class Denied extends Schema.TaggedError<Denied>()("Denied", {
    * - `MissingRight`: the caller of a remote handle lacks a right.
    * - `NotOffered`: the call needs more than the API that its server offers.
    * - `OtherStore`: the address now leads to another store than the one that this process has opened.
+   * - `NoSuchTenant`: the tenant was never created, or it was removed.
    */
   code: Schema.optionalKey(
-    Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered", "OtherStore"])
+    Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered", "OtherStore", "NoSuchTenant"])
   ),
   key: Schema.optionalKey(Schema.String)
 }) {

@@ -39,6 +39,9 @@ export const restoreMarker: Key = prefix("restore")
 /** This cell says which partition a store is. Every user may read it, and only an administrator write it. */
 export const partitionMarker: Key = prefix("partition")
 
+/** This cell says whose store a tenant's is. Every user may read it, and only an administrator write it. */
+export const tenantMarker: Key = prefix("tenant")
+
 /** These cells keep the jobs of other partitions from arriving. Only an administrator may set them. */
 export const arrivalPauses: Key = prefix("pause")
 

@@ -4,4 +4,4 @@
  *
  * Each call of `layer` makes a new store. To share one, keep the Layer in a constant and provide it once.
  */
-export { layer, make, of, type Options } from "../backend/MemoryBackend.ts"
+export { byName, layer, make, of, type Options } from "../backend/MemoryBackend.ts"

@@ -17,11 +17,18 @@ import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as LayerMap from "effect/LayerMap"
-import * as Scope from "effect/Scope"
+import type * as LayerMap from "effect/LayerMap"
+import type * as Scope from "effect/Scope"
+import type * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
-import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { StoreKey } from "../stm/engine/StoreKey.ts"
+import type { LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
+import { Directory } from "./Directory.ts"
+import { buildLayer, openTenants } from "./openTenants.ts"
+import { TenantStores } from "./TenantStores.ts"
+import { withDirectory } from "./withDirectory.ts"
 
 /** Options of `Service`. */
 export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
@@ -31,7 +38,7 @@ export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
    * What runs on each store, such as a server, workers and workflows: a Layer, or a function that returns one for a
    * name. It is built fresh each time a namespace opens, and closed before its store. Its own work does not keep the
    * namespace open. Provide what namespaces share, such as a pool, to the class's `layer` instead. What it logs
-   * has the name in the annotation `namespace`.
+   * has the name in the annotation `namespace`. It may require the namespace's `Store` and `Backend`.
    */
   readonly layer?: LayerOption<K, S, E2, R2> | undefined
   /** How long an unused namespace stays open. Default: it closes at once. */
@@ -40,61 +47,111 @@ export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
   readonly store?: StoreOptions | undefined
 }
 
-/** Opens the namespaces of one `Service`. */
-const make = Effect.fnUntraced(function* <K, E, R, S, E2, R2>(options: Options<K, E, R, S, E2, R2>) {
-  const context = yield* Effect.context<R | Exclude<R2, Store>>()
-  const open = Effect.fnUntraced(function* (name: K, memoMap: Layer.MemoMap, entry: Scope.Scope) {
-    const scope = yield* Scope.fork(all)
-    yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
+/** Options of a `Service` that knows its tenants. */
+export interface DirectoryOptions<D, E, R, S = never, E2 = never, R2 = never> extends Options<string, E, R, S, E2, R2> {
+  /**
+   * A class made by `Store.named`. Its store lists the tenants, under the id of this service. `get` then opens only what
+   * `create` or `adopt` has added, and only on a store that has the tenant's marker.
+   */
+  readonly directory: StoreKey<D>
+}
+
+/**
+ * What the class of a `Service` with a directory has besides `get`. These members need the directory's store and what
+ * the backends require, but not the `layer` of the class. So a script that uses them starts no tenant's workers.
+ *
+ * - Errors: those of the backend, and `StoreError`. Its reason is `Denied` with the code `NoSuchTenant` for a name that
+ *   was never created, or was removed. It is `InvalidInput` for a store that is missing or not the tenant's.
+ */
+export interface Tenants<out E, out R, out D> {
+  /**
+   * Creates a tenant and its store. Does nothing if the tenant exists. If it fails or is killed, call it again.
+   *
+   * - Errors: `InvalidInput` if the store has data or another tenant's marker. `NoSuchTenant` for a removed name.
+   * - Conflicts: none. It can't run inside a transaction.
+   * - Cost: opens the store. 1 commit there, and 2 in the directory.
+   */
+  readonly create: (name: string) => Effect.Effect<void, E | StoreError, R | D>
+  /**
+   * Like `create`, for a store that exists. The tenant gets all its data, even if it was another tenant's.
+   *
+   * - Errors: `InvalidInput` if the store is missing. `NoSuchTenant` for a removed name or store.
+   * - Conflicts: the tenant that had the store is refused from then on.
+   * - Cost: as `create`.
+   */
+  readonly adopt: (name: string) => Effect.Effect<void, E | StoreError, R | D>
+  /**
+   * The names of all tenants, in order.
+   *
+   * - Conflicts: none.
+   * - Cost: reads the directory in pages, and opens no tenant.
+   */
+  readonly names: Stream.Stream<string, StoreError, D>
+  /**
+   * A tenant's store without the option `layer`, to check, migrate or export it.
+   *
+   * - Cost: 1 read of the directory. Opens the store, and reads its marker.
+   */
+  readonly store: (name: string) => Layer.Layer<Store, E | StoreError, R | D>
+}
+
+type TagClass<Self, Id extends string, K, S, E, R> = LayerMap.TagClass<Self, Id, K, Store | S, E, R, never, never>
+
+/** Makes the class around a `LayerMap`. */
+const classOf = <K, S, E, R>(id: string, make: Effect.Effect<LayerMap.LayerMap<K, S, E>, never, R>) => {
+  const tag = Context.Service<unknown, LayerMap.LayerMap<K, S, E>>()(id)
+  const layer = Layer.effect(tag, make)
+  return Object.assign(tag, {
+    layer,
+    layerNoDeps: layer,
+    get: (name: K) => Layer.unwrap(Effect.map(tag, (map) => map.get(name))),
+    contextEffect: (name: K) => Effect.flatMap(tag, (map) => map.contextEffect(name)),
+    contextEffectOption: (name: K) => Effect.flatMap(tag, (map) => map.contextEffectOption(name)),
+    invalidate: (name: K) => Effect.flatMap(tag, (map) => map.invalidate(name))
+  })
+}
+
+const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, R, S, E2, R2>) => {
+  const open = Effect.fnUntraced(function* (name: K, scope: Scope.Scope, memoMap: Layer.MemoMap) {
     const built = yield* Layer.buildWithMemoMap(Store.layer(options.backend(name), options.store), memoMap, scope)
-    // Without the option, `S` is `never`.
-    if (options.layer === undefined) return built as Context.Context<Store | S>
-    return yield* buildOnStore(options.layer, name, Context.get(built, Store), scope)
+    return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })
-  const lookup = (name: K): Layer.Layer<Store | S, E | E2> =>
-    Layer.fromBuild((memoMap, entry) =>
-      open(name, memoMap, entry).pipe(
-        // A `LayerMap` keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this
-        // fiber, so another one does it.
-        Effect.tapCause(() => Effect.forkDetach(map.invalidate(name), { startImmediately: true })),
-        // All namespaces have the same queues and functions, so only this tells their logs apart.
-        Effect.annotateLogs("namespace", name),
-        // A `LayerMap` adds the services of the first caller, such as its request, its locks or its transaction.
-        Effect.setContext(context)
-      )
-    )
-  const map: LayerMap.LayerMap<K, Store | S, E | E2> = yield* LayerMap.make(lookup, {
-    idleTimeToLive: options.idleTimeToLive
-  })
-  // A `LayerMap` closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.
-  const all: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
-  return map
-})
+  return classOf(id, openTenants(open, options.idleTimeToLive))
+}
+
+const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOptions<D, E, R, S, E2, R2>) => {
+  const stores = new TenantStores(new Directory(id, options.directory), options)
+  const tenants: Tenants<E, R, D> = {
+    create: (name) => stores.create(name),
+    adopt: (name) => stores.adopt(name),
+    names: stores.directory.names,
+    store: (name) => stores.layer(name)
+  }
+  return Object.assign(classOf(id, withDirectory(stores, options)), tenants)
+}
 
 /**
  * Makes the base class of a service that opens one store per name. `get(name)` is the Layer of that store, and of the
- * services of the option `layer`.
+ * services of the option `layer`. With the option `directory`, the class also has the members of `Tenants`.
  *
  * - Errors: `get` fails as the namespace's backend or Layer does when it opens. Nothing stays open then, and the next
- *   `get` tries again.
+ *   `get` tries again. With a directory, it also fails as `Tenants` says.
  * - Conflicts: none between namespaces. No transaction spans two of them.
  * - Cost: each open namespace is a store with its own caches.
  */
 export const Service =
-  <Self>() =>
-  <const Id extends string, K, E, R, S = never, E2 = never, R2 = never>(
-    id: Id,
-    options: Options<K, E, R, S, E2, R2>
-  ): LayerMap.TagClass<Self, Id, K, Store | S, E | E2, R | Exclude<R2, Store>, never, never> => {
-    const tag = Context.Service<Self, LayerMap.LayerMap<K, Store | S, E | E2>>()(id)
-    const layer = Layer.effect(tag, make(options))
-    return Object.assign(tag, {
-      // `TagClass` writes the same type with conditions, which TypeScript can't resolve for type parameters.
-      layer: layer as Layer.Layer<Self>,
-      layerNoDeps: layer,
-      get: (name: K) => Layer.unwrap(Effect.map(tag, (map) => map.get(name))),
-      contextEffect: (name: K) => Effect.flatMap(tag, (map) => map.contextEffect(name)),
-      contextEffectOption: (name: K) => Effect.flatMap(tag, (map) => map.contextEffectOption(name)),
-      invalidate: (name: K) => Effect.flatMap(tag, (map) => map.invalidate(name))
-    })
+  <Self>(): {
+    <const Id extends string, D, E, R, S = never, E2 = never, R2 = never>(
+      id: Id,
+      options: DirectoryOptions<D, E, R, S, E2, R2>
+    ): TagClass<Self, Id, string, S, E | E2 | StoreError, R | D | Exclude<R2, Store | Backend>> & Tenants<E, R, D>
+    <const Id extends string, K, E, R, S = never, E2 = never, R2 = never>(
+      id: Id,
+      options: Options<K, E, R, S, E2, R2>
+    ): TagClass<Self, Id, K, S, E | E2, R | Exclude<R2, Store | Backend>>
+  } =>
+  // The signatures above have the exact types.
+  (id: string, options: Options<any, any, any, any, any, any> & { readonly directory?: StoreKey<any> }): any => {
+    const { directory } = options
+    return directory === undefined ? classForAnyName(id, options) : classWithDirectory(id, { ...options, directory })
   }

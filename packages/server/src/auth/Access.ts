@@ -114,6 +114,7 @@ export class Access {
       ...this.latches,
       onlyKey(SystemKeys.restoreMarker),
       onlyKey(SystemKeys.partitionMarker),
+      onlyKey(SystemKeys.tenantMarker),
       keysWithin(SystemKeys.arrivalPauses),
       onlyKey(StoreIdentity.originKey),
       onlyKey(originKey)

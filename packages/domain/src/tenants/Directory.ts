@@ -1,0 +1,78 @@
+/**
+ * The *directory* lists the tenants of one `Namespaces.Service`, in a map of a named store. An entry goes through the
+ * states in the order below, and stays for good, so that no name is given twice.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { denied } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import * as DMap from "../data/collections/map/DMap.ts"
+import { type StoreKey, storeIn } from "../stm/engine/StoreKey.ts"
+
+const states = ["creating", "ready", "removing", "removed"] as const
+
+const Entry = Schema.Struct({
+  state: Schema.Literals(states),
+  /** Random. It tells this tenant from one of the same name in another directory, such as that of a staging system. */
+  token: Schema.String
+})
+export type Entry = typeof Entry.Type
+
+/** What a tenant's store must have in its marker. */
+export interface Identity {
+  readonly name: string
+  readonly token: string
+}
+
+export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
+  denied(
+    entry === undefined || entry.state === "creating"
+      ? `There is no tenant ${JSON.stringify(name)}. Nothing was opened. Check the name, or call \`create\` or \`adopt\``
+      : `The tenant ${JSON.stringify(name)} was removed. Nothing was opened. A name is never given again, so use another`,
+    { code: "NoSuchTenant" }
+  )
+
+export class Directory<D> {
+  readonly store: StoreKey<D>
+  readonly entries: DMap.DMap<string, Entry, D>
+
+  /** `id` is that of the class. */
+  constructor(id: string, store: StoreKey<D>) {
+    this.store = store
+    this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store })
+  }
+
+  /** The names of the tenants that `get` accepts, in order. */
+  get names(): Stream.Stream<string, StoreError, D> {
+    return this.entries.stream().pipe(
+      Stream.filter(([, { state }]) => state === "ready"),
+      Stream.map(([name]) => name)
+    )
+  }
+
+  entryOf(name: string): Effect.Effect<Entry | undefined, StoreError, D> {
+    return Effect.map(this.entries.get(name), Option.getOrUndefined)
+  }
+
+  /** Fails with the code `NoSuchTenant` unless the tenant is ready. Costs one read. */
+  find(name: string): Effect.Effect<Identity, StoreError, D> {
+    return Effect.flatMap(this.entryOf(name), (entry) =>
+      entry?.state === "ready" ? Effect.succeed({ name, token: entry.token }) : noSuchTenant(name, entry)
+    )
+  }
+
+  /** Returns the entry of a name, which is `creating` if it is new. */
+  reserve(name: string): Effect.Effect<Entry, StoreError, D> {
+    return Effect.flatMap(storeIn(this.store), ({ engine }) =>
+      this.entries.getOrSet(name, () => ({ state: "creating", token: engine.clientId }))
+    )
+  }
+
+  /** Brings an entry to a state, unless it is in a later one. */
+  advance(name: string, state: Entry["state"]): Effect.Effect<void, StoreError, D> {
+    const later = (entry: Entry) => (states.indexOf(entry.state) < states.indexOf(state) ? { ...entry, state } : entry)
+    return Effect.asVoid(this.entries.modify(name, later))
+  }
+}

@@ -1,0 +1,87 @@
+/**
+ * The stores of the tenants in a directory, without the application's Layer: creates, opens and removes them. It keeps
+ * no state, so a script needs only the directory's store.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Scope from "effect/Scope"
+import type { Backend } from "../backend/Backend.ts"
+import { MayCreate } from "../backend/MayCreate.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
+import { onlyOutside } from "../stm/run/onlyOutside.ts"
+import { Store, type StoreOptions } from "../stm/store/Store.ts"
+import { type Directory, type Identity, noSuchTenant } from "./Directory.ts"
+import * as marker from "./marker.ts"
+
+interface Options<E, R> {
+  readonly backend: (name: string) => Layer.Layer<Backend, E, R>
+  readonly store?: StoreOptions | undefined
+}
+
+export class TenantStores<E, R, D> {
+  readonly directory: Directory<D>
+  private readonly options: Options<E, R>
+
+  constructor(directory: Directory<D>, options: Options<E, R>) {
+    this.directory = directory
+    this.options = options
+  }
+
+  /** Opens the store of a tenant that the directory has, and checks its marker. */
+  open(tenant: Identity, scope: Scope.Scope, given?: StoreOptions): Effect.Effect<StoreShape, E | StoreError, R> {
+    return Effect.tap(this.unchecked(tenant.name, false, scope, given), (store) => marker.guard(store, tenant))
+  }
+
+  /** The store for a script, which writes no reports. */
+  layer(name: string): Layer.Layer<Store, E | StoreError, R | D> {
+    return Layer.effect(
+      Store,
+      Effect.flatMap(Effect.all([this.directory.find(name), Effect.scope]), ([tenant, scope]) =>
+        this.open(tenant, scope, asTool)
+      )
+    )
+  }
+
+  create(name: string): Effect.Effect<void, E | StoreError, R | D> {
+    return Effect.gen({ self: this }, function* () {
+      const { state, tenant } = yield* this.reserve(name)
+      if (state === "ready") return
+      yield* this.use(name, true, (store) => marker.markEmpty(store, tenant))
+      yield* this.directory.advance(name, "ready")
+    })
+  }
+
+  adopt(name: string): Effect.Effect<void, E | StoreError, R | D> {
+    return Effect.gen({ self: this }, function* () {
+      const { tenant } = yield* this.reserve(name)
+      yield* this.use(name, false, (store) => marker.takeOver(store, tenant))
+      yield* this.directory.advance(name, "ready")
+    })
+  }
+
+  private reserve(name: string) {
+    return Effect.gen({ self: this }, function* () {
+      yield* onlyOutside("Creating a tenant")
+      const entry = yield* this.directory.reserve(name)
+      if (entry.state === "removing" || entry.state === "removed") return yield* noSuchTenant(name, entry)
+      return { state: entry.state, tenant: { name, token: entry.token } }
+    })
+  }
+
+  private use<A, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, StoreError, R2>) {
+    return Effect.scopedWith((scope) => Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), run))
+  }
+
+  private unchecked(name: string, mayCreate: boolean, scope: Scope.Scope, given?: StoreOptions) {
+    const backend = Layer.suspend(() => this.options.backend(name))
+    const store = Store.layer(Layer.provide(backend, Layer.succeed(MayCreate, mayCreate)), {
+      ...this.options.store,
+      ...given
+    })
+    return Effect.map(Layer.buildWithScope(store, scope), Context.get(Store))
+  }
+}
+
+const asTool: StoreOptions = { reportMillis: 0 }
