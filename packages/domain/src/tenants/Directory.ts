@@ -10,6 +10,7 @@ import { denied } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { type StoreKey, storeIn } from "../stm/engine/StoreKey.ts"
+import { WakeUps } from "./WakeUps.ts"
 
 const states = ["creating", "ready", "removing", "removed"] as const
 
@@ -37,11 +38,13 @@ export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
 export class Directory<D> {
   readonly store: StoreKey<D>
   readonly entries: DMap.DMap<string, Entry, D>
+  readonly wakeUps: WakeUps<D>
 
   /** `id` is that of the class. */
   constructor(id: string, store: StoreKey<D>) {
     this.store = store
     this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store })
+    this.wakeUps = new WakeUps(id, store)
   }
 
   /** The names of the tenants that `get` accepts, in order. */

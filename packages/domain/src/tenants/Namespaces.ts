@@ -54,6 +54,12 @@ export interface DirectoryOptions<D, E, R, S = never, E2 = never, R2 = never> ex
    * `create` or `adopt` has added, and only on a store that has the tenant's marker.
    */
   readonly directory: StoreKey<D>
+  /**
+   * A closed tenant wakes when it has a job or a workflow due. This is the most tenants that this process has open only
+   * for that. Such a tenant closes when its work is done, without `idleTimeToLive`. Give 0 to a process whose `layer` lacks
+   * some workers, so that other processes run its jobs. Default: 20, or 0 without `layer`.
+   */
+  readonly maxWoken?: number | undefined
 }
 
 /**
@@ -93,6 +99,14 @@ export interface Tenants<out E, out R, out D> {
    * - Cost: 1 read of the directory. Opens the store, and reads its marker.
    */
   readonly store: (name: string) => Layer.Layer<Store, E | StoreError, R | D>
+  /**
+   * Makes some process open a tenant soon. Call it after you have added or resumed work without `get`, such as by
+   * `store` or by SQL. The work may be due later.
+   *
+   * - Conflicts: other changes of the tenant's wake-up.
+   * - Cost: 3 reads and 1 commit in the directory.
+   */
+  readonly wake: (name: string) => Effect.Effect<void, StoreError, D>
 }
 
 type TagClass<Self, Id extends string, K, S, E, R> = LayerMap.TagClass<Self, Id, K, Store | S, E, R, never, never>
@@ -125,7 +139,8 @@ const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOp
     create: (name) => stores.create(name),
     adopt: (name) => stores.adopt(name),
     names: stores.directory.names,
-    store: (name) => stores.layer(name)
+    store: (name) => stores.layer(name),
+    wake: (name) => Effect.andThen(stores.directory.find(name), stores.directory.wakeUps.wakeBy(name))
   }
   return Object.assign(classOf(id, withDirectory(stores, options)), tenants)
 }

@@ -1,6 +1,8 @@
 /** Lets the operations that wait by their nature, such as a take, also wait for the end of an outage (`Outages.ts`). */
 import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
+import { isOutage } from "../../backend/errors.ts"
 import { asPatient, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -16,6 +18,26 @@ export const despiteOutages = <A, E, R, Id>(
     const engine = engineOf(fiber, store)
     if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
     return attemptOf(fiber) === undefined ? engine.outages.retry(self, retries) : self
+  })
+
+/**
+ * Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage.
+ * `subject` names the work in the log, in the plural.
+ */
+export const despiteErrors = <R, Id>(
+  store: StoreKey<Id>,
+  subject: string,
+  self: Effect.Effect<unknown, StoreError, R>
+): Effect.Effect<void, never, R | Id> =>
+  Effect.flatMap(store, ({ engine }) => {
+    const log = (error: StoreError) =>
+      engine.isClosing
+        ? Effect.void
+        : Effect.logError(`${subject} can't use the store, and try again in 10 seconds. ${error.message}`)
+    const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
+    return Effect.ignore(
+      Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), while: () => !engine.isClosing })
+    )
   })
 
 /**

@@ -6,13 +6,12 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
-import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { sharedByCopies } from "../../../backend/copies.ts"
-import { isOutage } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
+import { despiteErrors } from "../../../stm/run/patiently.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome } from "./entries.ts"
 
@@ -111,13 +110,4 @@ export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
 
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */
 export const forever = <R>(self: Effect.Effect<unknown, StoreError, R>): Effect.Effect<void, never, R | Store> =>
-  Effect.flatMap(Store, ({ engine }) => {
-    const log = (error: StoreError) =>
-      engine.isClosing
-        ? Effect.void
-        : Effect.logError(`Workflows can't use the store, and try again in 10 seconds. ${error.message}`)
-    const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
-    return Effect.ignore(
-      Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), while: () => !engine.isClosing })
-    )
-  })
+  despiteErrors(Store, "Workflows", self)

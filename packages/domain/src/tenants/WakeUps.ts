@@ -1,0 +1,141 @@
+/**
+ * Keeps in the directory's store when each tenant must open. A *wake-up* is a job whose id is the tenant's name. A
+ * process sets it when it closes the tenant, to the time of the next work there.
+ *
+ * A process that dies closes nothing. So it lists its open tenants under its session, whose one heartbeat stands for all
+ * of them. When that session ends, another process wakes the tenants on its list.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { isOutage } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import { existsKey } from "../core/sessions/SessionCells.ts"
+import * as DSet from "../data/collections/DSet.ts"
+import * as Sessions from "../data/sessions/Sessions.ts"
+import type { StoreKey } from "../stm/engine/StoreKey.ts"
+import { retry } from "../stm/kernel/TxView.ts"
+import { releaseInBackground } from "../stm/run/eventually.ts"
+import * as Operation from "../stm/run/Operation.ts"
+import { despiteOutages } from "../stm/run/patiently.ts"
+import { transactWith } from "../stm/Tx.ts"
+import * as DJobs from "../work/jobs/DJobs.ts"
+import { withoutInbox } from "../work/jobs/inbox/handles.ts"
+
+/** How long a woken tenant may stay open while others wait, in milliseconds. */
+export const turnMillis = 5 * 60_000
+
+/**
+ * A process that has lost its session may be alive, and only cut off from the directory. It may then add jobs, and die
+ * before it can list its tenants again. So these wake a second time, after this many milliseconds.
+ */
+const secondWakeUpMillis = 3_600_000
+
+/** How many tenants of an ended session one commit wakes. */
+const pageSize = 100
+
+const WakeUp = Schema.Struct({ name: Schema.String, turnMillis: Schema.Finite })
+export type WakeUp = typeof WakeUp.Type
+
+/** The number tells apart the openings of a tenant, because one may begin before the last has closed. */
+const Opening = Schema.Tuple([Schema.String, Schema.String, Schema.Finite])
+type Opening = readonly [session: string, name: string, number: number]
+
+/** A tenant that fails to open is tried for ever. The backoff doubles from one second to ten minutes. */
+const backoff = Schedule.jittered(Schedule.min([Schedule.exponential("1 second"), Schedule.spaced("10 minutes")]))
+
+export class WakeUps<D> {
+  readonly store: StoreKey<D>
+  readonly jobs: DJobs.DJobs<WakeUp, unknown, D>
+  /** The sessions that have, or had, open tenants. */
+  private readonly sessions: DSet.DSet<string, D>
+  private readonly openings: DSet.DSet<Opening, D>
+
+  /** `id` is that of the class. */
+  constructor(id: string, store: StoreKey<D>) {
+    const prefix = `weft.tenants.${id}`
+    this.store = store
+    this.jobs = withoutInbox(DJobs.make(`${prefix}/wakeUps`, { value: WakeUp, retry: backoff, store }))
+    this.sessions = DSet.make(`${prefix}/sessions`, { value: Schema.String, store })
+    this.openings = DSet.make(`${prefix}/open`, { value: Opening, store })
+  }
+
+  private transact<A, R>(body: Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, D> {
+    // The cast is right, because each body uses only the directory's store.
+    return transactWith({ store: this.store })(body as Effect.Effect<A, StoreError>) as Effect.Effect<A, StoreError, D>
+  }
+
+  /** Whether a tenant has a wake-up, or is open in any process. */
+  isLookedAfter(name: string): Effect.Effect<boolean, StoreError, D> {
+    const openingsIn = (session: string) => this.openings.values({ prefix: [session, name], limit: 1 })
+    const openings = Effect.flatMap(this.sessions.values(), (all) => Effect.forEach(all, openingsIn))
+    return this.transact(
+      Effect.zipWith(this.jobs.get(name), openings, (job, found) => Option.isSome(job) || found.flat().length > 0)
+    )
+  }
+
+  /** Makes sure that a tenant wakes by a time of the directory's clock. An earlier wake-up stays. */
+  wakeBy(name: string, at = 0, turn = turnMillis): Effect.Effect<void, StoreError, D> {
+    const set = Effect.gen({ self: this }, function* () {
+      const job = Option.getOrUndefined(yield* this.jobs.get(name))
+      // A wake-up that runs may have looked at the tenant already.
+      const pending = job && ["waiting", "delayed", "blocked"].includes(job.state) ? job : undefined
+      const pendingTurn = (pending && Option.getOrUndefined(pending.value)?.turnMillis) ?? 0
+      const now = yield* Operation.make(this.store, "tenant.now", (tx) => tx.nowMillis())
+      const earliest = Math.min(Math.max(at, now), pending?.readyMillis ?? Infinity)
+      if (earliest === pending?.readyMillis && turn <= pendingTurn) return
+      const value = { name, turnMillis: Math.max(turn, pendingTurn) }
+      yield* this.jobs.add(value, { id: name, at: earliest, onDuplicate: "replace" })
+    })
+    return this.transact(set)
+  }
+
+  /**
+   * Lists a tenant as open until the scope closes. `next` then gives the time of its wake-up, or `Infinity`. Only the
+   * start needs the directory. The later commits wait for it in the background.
+   */
+  whileOpen(name: string, next: Effect.Effect<number, never, D>): Effect.Effect<void, StoreError, D | Scope.Scope> {
+    return Effect.gen({ self: this }, function* () {
+      const number = (yield* this.store).engine.uniqueNumber()
+      let listed: ReadonlyArray<Opening> = []
+      const list = Effect.tap(Sessions.current(this.store), ({ id }) => {
+        const unlist = this.openings.removeMany(listed)
+        listed = [[id, name, number]]
+        return this.transact(Effect.all([unlist, this.sessions.add(id), this.openings.addMany(listed)]))
+      })
+      const close = (at: number) =>
+        Effect.andThen(this.openings.removeMany(listed), at < Infinity ? this.wakeBy(name, at) : Effect.void)
+      yield* Effect.addFinalizer(() =>
+        Effect.flatMap(next, (at) => releaseInBackground(this.store, this.transact(close(at))))
+      )
+      let session = yield* list
+      // A listener also keeps the session from closing.
+      const untilLost = Effect.callback<void>((resume) => Effect.sync(session.whenLost(() => resume(Effect.void))))
+      const listAgain = Effect.map(despiteOutages(this.store, list, isOutage), (next) => void (session = next))
+      yield* Effect.forkScoped(Effect.forever(Effect.andThen(untilLost, listAgain)))
+    })
+  }
+
+  /** Waits until a session has ended, and wakes some of its tenants. */
+  get takeOver(): Effect.Effect<void, StoreError, D> {
+    const ended = Effect.flatMap(this.sessions.values(), (all) =>
+      Operation.make(this.store, "tenant.sessions", (tx) => {
+        tx.prefetch(all.map(existsKey), [])
+        const session = all.find((id) => tx.get(existsKey(id)) === undefined)
+        if (session === undefined) throw retry
+        return session
+      })
+    )
+    const wakeSome = Effect.fnUntraced({ self: this }, function* (this: WakeUps<D>, session: string) {
+      const page = yield* this.openings.values({ prefix: [session], limit: pageSize })
+      if (page.length < pageSize) yield* this.sessions.remove(session)
+      yield* this.openings.removeMany(page)
+      const names = [...new Set(page.map(([, name]) => name))]
+      yield* Effect.forEach(names, (name) => this.wakeBy(name), { concurrency: "unbounded" })
+      yield* this.jobs.addMany(names.map((name) => ({ value: { name, turnMillis }, delay: secondWakeUpMillis })))
+    })
+    return this.transact(Effect.flatMap(ended, wakeSome))
+  }
+}

@@ -1,0 +1,351 @@
+/** A closed tenant wakes when it has work due. */
+import { type Duration, Effect, Layer, Option, Schedule, Schema } from "effect"
+import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
+import { describe, expect, it } from "vitest"
+import { DJobs, Sessions, type Store } from "../../src/index.ts"
+import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
+import { directory, type Fleet, seconds, simulate, wakeUps } from "./Fleet.ts"
+
+/** A job's value is how many seconds it takes. */
+const jobs = DJobs.make("jobs", { value: Schema.Number })
+const unserved = DJobs.make("unserved", { value: Schema.Number })
+
+const running = (worker: Effect.Effect<never, unknown, Store>) => Layer.effectDiscard(Effect.forkScoped(worker))
+
+/** Heartbeats would take most of the time of a test that lasts for days. */
+const forDays: typeof simulate = (test) =>
+  simulate((fleet) => Effect.provideService(test(fleet), Sessions.Lease, "6 hours"))
+
+/** Starts a process with the worker of a queue. `done` has the tenant and the second of each job that has ended. */
+const withWorker = Effect.fnUntraced(function* (
+  fleet: Fleet,
+  options: { maxWoken?: number; idleTimeToLive?: Duration.Input } = {},
+  queue = jobs
+) {
+  const [start, done] = [yield* seconds, [] as Array<[string, number]>]
+  const note = (name: string) => Effect.map(seconds, (now) => void done.push([name, Math.floor(now - start)]))
+  const layer = (name: string) => running(queue.worker((time) => Effect.andThen(Effect.sleep(time * 1000), note(name))))
+  return { ...(yield* fleet.start({ ...options, layer })), done }
+})
+
+describe("a closed tenant wakes", () => {
+  it("once for each delayed job, at its time", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { create, done, run, seen, use } = yield* withWorker(fleet)
+        yield* create("a", "b")
+        yield* use("a", jobs.add(0, { delay: "2 hours" }))
+        yield* use("a", jobs.add(0, { delay: "1 hour" }))
+        yield* use("b", jobs.counts)
+        expect(yield* run(Effect.forEach(["a", "b"], (name) => wakeUps.isLookedAfter(name)))).toEqual([true, false])
+        expect(yield* use("b", run(wakeUps.isLookedAfter("b")))).toBe(true)
+        yield* Effect.sleep("2 days")
+        expect(done).toEqual([
+          ["a", 3600],
+          ["a", 7200]
+        ])
+        expect(seen.openings).toEqual(["a", "a", "b", "b", "a", "a"])
+      })
+    ))
+
+  it("for a schedule, a retry and an `onDead` that has failed", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const events: Array<string> = []
+        const onDead = () => Effect.suspend(() => (events.push("dead") < 9 ? Effect.fail("down") : Effect.void))
+        const retry = Schedule.max([Schedule.spaced("10 minutes"), Schedule.recurs(1)])
+        const failing = DJobs.make("failing", { value: Schema.String, retry, onDead })
+        const worker = failing.worker(
+          (event) => (events.push(event), event === "try" ? Effect.fail("no") : Effect.void)
+        )
+        const { create, use } = yield* fleet.start({ layer: () => running(worker) })
+        yield* create("a")
+        yield* use("a", failing.add("try"))
+        yield* Effect.sleep("1 hour")
+        expect(events.splice(0)).toEqual(["try", "try", ...Array(7).fill("dead")])
+        yield* use("a", failing.repeat("hourly", "1 hour", "tick"))
+        yield* Effect.sleep("3 hours")
+        expect(events).toEqual(["tick", "tick", "tick"])
+      })
+    ))
+
+  it("for a workflow's sleep, and not while it waits for a signal", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const Shipping = Workflow.make("Shipping", { payload: {}, idempotencyKey: () => "one" })
+        const [start, days] = [yield* seconds, [] as Array<number>]
+        const note = Effect.map(seconds, (now) => void days.push(Math.floor((now - start) / 60) / 1440))
+        const shipping = Shipping.toLayer(
+          Effect.fnUntraced(function* () {
+            for (const name of ["first", "second"]) yield* DurableClock.sleep({ name, duration: "1 day" })
+            yield* Activity.make({ name: "ship", execute: note })
+            yield* DurableDeferred.await(DurableDeferred.make("receipt"))
+          })
+        )
+        const layer = () => Layer.provideMerge(shipping, WeftWorkflow.layer())
+        const { create, run, use } = yield* fleet.start({ layer })
+        yield* create("a")
+        yield* use("a", Shipping.execute({}, { discard: true }))
+        yield* Effect.sleep("3 days")
+        expect([days, yield* run(wakeUps.isLookedAfter("a"))]).toEqual([[2], false])
+      })
+    ))
+
+  it.each([{}, { layer: () => Layer.empty, maxWoken: 0 }])(
+    "while a process without workers has it open: %o",
+    (options) =>
+      simulate(
+        Effect.fnUntraced(function* (fleet) {
+          const { done } = yield* withWorker(fleet)
+          const web = yield* fleet.start({ ...options, idleTimeToLive: "1 hour" })
+          yield* web.create("a")
+          for (const delay of [0, 0, 20_000])
+            yield* Effect.andThen(web.use("a", jobs.add(0, { delay })), Effect.sleep(30_000))
+          expect(done.map(([, second]) => second)).toEqual([0, 30, 80])
+          fleet.calls.length = 0
+          yield* Effect.sleep("1 minute")
+          expect(fleet.calls).not.toContain("a")
+        })
+      )
+  )
+
+  it("by `wake`, for work that was added past `get`", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { create, done, run, Tenants } = yield* withWorker(fleet)
+        yield* create("a")
+        yield* fleet.directly("a")(jobs.add(0, { delay: "1 hour" }))
+        yield* run(Tenants.wake("a"))
+        expect((yield* Effect.flip(run(Tenants.wake("b")))).reason).toMatchObject({ code: "NoSuchTenant" })
+        yield* Effect.sleep("2 hours")
+        expect(done).toEqual([["a", 3600]])
+      })
+    ))
+
+  it("at the earliest time that any process has set", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { run } = yield* fleet.start()
+        const now = 1000 * Math.ceil(yield* seconds)
+        for (const later of [2000, 1000, 3000]) yield* run(wakeUps.wakeBy("a", now + later))
+        expect(Math.floor(Option.getOrThrow(yield* run(wakeUps.jobs.get("a"))).readyMillis)).toBe(now + 1000)
+      })
+    ))
+})
+
+describe("work that is not due", () => {
+  it("is that of a paused queue, and of a held one until the hold ends", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { create, done, seen, use } = yield* withWorker(fleet)
+        yield* create("paused", "held")
+        yield* use("paused", Effect.andThen(jobs.pause, jobs.add(0)))
+        yield* use("held", Effect.andThen(jobs.hold("1 day"), jobs.add(0)))
+        yield* Effect.sleep("3 days")
+        expect([done, seen.openings]).toEqual([[["held", 86_400]], ["paused", "held", "held"]])
+      })
+    ))
+
+  const strings = DJobs.make("jobs", { value: Schema.Union([Schema.Number, Schema.String]) })
+  it.each([
+    ["has no worker", unserved.add(0), 1],
+    ["can't be read", strings.add("of a newer release"), 0]
+  ])("is a job that %s. It is tried less and less often, and hides no other", (_, add, warnings) =>
+    simulate((fleet) =>
+      Effect.gen(function* () {
+        const { create, done, run, seen, use } = yield* withWorker(fleet)
+        yield* create("a")
+        yield* use("a", Effect.andThen(add, jobs.add(0, { delay: "5 days" })))
+        yield* Effect.sleep("200 days")
+        expect(done).toEqual([["a", 5 * 86_400]])
+        expect(seen.openings.length).toBeLessThan(25)
+        expect([seen.open.size, yield* run(wakeUps.isLookedAfter("a"))]).toEqual([0, false])
+        expect(fleet.logs.filter((log) => log.includes("maxWoken: 0"))).toHaveLength(warnings)
+      }).pipe(Effect.provideService(Sessions.Lease, "20 days"))
+    )
+  )
+
+  it("runs once a later release has its worker", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const old = yield* withWorker(fleet)
+        yield* old.create("a")
+        yield* old.use("a", unserved.add(0))
+        yield* Effect.andThen(Effect.sleep("10 minutes"), old.stop)
+        const { done } = yield* withWorker(fleet, {}, unserved)
+        yield* Effect.sleep("11 minutes")
+        expect(done).toHaveLength(1)
+      })
+    ))
+
+  it("runs when its rate limit allows", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 1, per: "1 hour" } })
+        const { create, done, use } = yield* withWorker(fleet, {}, limited)
+        yield* create("a")
+        yield* use("a", Effect.forEach([0, 0, 0, 0], limited.add))
+        yield* Effect.sleep("6 hours")
+        expect([done.length, fleet.logs]).toEqual([4, []])
+      })
+    ))
+})
+
+describe("woken tenants", () => {
+  it("are at most `maxWoken` after an outage, whatever their idle time", () =>
+    simulate(
+      Effect.fnUntraced(function* (fleet) {
+        const names = Array.from({ length: 12 }, (_, i) => `t${i}`)
+        const web = yield* fleet.start()
+        yield* web.create(...names)
+        for (const name of names) yield* web.use(name, jobs.add(2))
+        const { done, seen } = yield* withWorker(fleet, { maxWoken: 3, idleTimeToLive: "2 minutes" })
+        yield* Effect.sleep("30 seconds")
+        expect([done.length, seen.mostOpen, seen.open.size]).toEqual([12, 3, 0])
+      })
+    ))
+
+  it("stay open for a caller that has come meanwhile", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { create, run, seen, Tenants, use } = yield* withWorker(fleet)
+        yield* create("a")
+        yield* run(Tenants.wake("a"))
+        yield* use("a", Effect.andThen(Effect.sleep("1 minute"), use("a", jobs.counts)))
+        expect(seen.openings).toEqual(["a"])
+      })
+    ))
+
+  it("stay open for a long job while no other waits", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const [{ done, seen }, web] = [yield* withWorker(fleet, { maxWoken: 1 }), yield* fleet.start()]
+        yield* web.create("a")
+        yield* web.use("a", jobs.add(400))
+        yield* Effect.sleep("7 minutes")
+        expect([done, seen.openings]).toEqual([[["a", 400]], ["a"]])
+      })
+    ))
+
+  it("give way after five minutes, and get longer turns until their jobs fit", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const [{ done }, web] = [yield* withWorker(fleet, { maxWoken: 1 }), yield* fleet.start()]
+        yield* web.create("a", "b", "c")
+        for (const [name, time] of Object.entries({ a: 400, b: 0, c: 400 })) yield* web.use(name, jobs.add(time))
+        yield* Effect.sleep("30 minutes")
+        expect(done.map(([name]) => name)).toEqual(["b", "a", "c"])
+        // The worker's grace adds ten seconds.
+        expect(Math.floor(done[0]![1] / 10)).toBe(31)
+      })
+    ))
+
+  it("are tried with a backoff while their Layer fails", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        let isBroken = true
+        const check = Layer.effectDiscard(Effect.suspend(() => (isBroken ? Effect.fail("broken") : Effect.void)))
+        const layer = () => Layer.provide(running(jobs.worker(() => Effect.void)), check)
+        const [{ seen }, web] = [yield* fleet.start({ layer }), yield* fleet.start()]
+        yield* web.create("a")
+        yield* web.use("a", jobs.add(0))
+        yield* Effect.sleep("1 hour")
+        expect(seen.openings.length).toBeLessThan(20)
+        isBroken = false
+        yield* Effect.sleep("15 minutes")
+        expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
+      })
+    ))
+})
+
+describe("after a failure", () => {
+  const openFor = { idleTimeToLive: "1 day" } as const
+
+  it("of a process, its open tenants wake within two leases", () =>
+    simulate(
+      Effect.fnUntraced(function* (fleet) {
+        const dying = yield* withWorker(fleet, openFor)
+        yield* dying.create("a")
+        yield* dying.use("a", Effect.andThen(jobs.add(0, { delay: "70 seconds" }), Effect.sleep("1 minute")))
+        const { done } = yield* withWorker(fleet)
+        yield* dying.kill
+        yield* Effect.sleep("20 seconds")
+        expect(done).toHaveLength(1)
+      })
+    ))
+
+  it("of the directory, open tenants have gone on, and are listed again", () =>
+    simulate(
+      Effect.fnUntraced(function* (fleet) {
+        const first = yield* withWorker(fleet, openFor)
+        yield* first.create("used", "woken")
+        yield* first.use("used", Effect.void)
+        yield* fleet.directly("woken")(jobs.add(40))
+        yield* Effect.andThen(first.run(first.Tenants.wake("woken")), Effect.sleep("1 second"))
+        fleet.down.add(directory)
+        yield* Effect.andThen(Effect.sleep("50 seconds"), first.use("used", jobs.add(0)))
+        yield* Effect.sleep("10 seconds")
+        expect(first.done).toEqual([
+          ["woken", 40],
+          ["used", 51]
+        ])
+        fleet.down.clear()
+        yield* Effect.sleep("1 minute")
+        yield* Effect.andThen(first.use("used", jobs.add(0, { delay: "5 seconds" })), first.kill)
+        const { done } = yield* withWorker(fleet)
+        yield* Effect.sleep("30 seconds")
+        expect(done.map(([name]) => name)).toEqual(["used"])
+      })
+    ))
+
+  it("of a process that was cut off from the directory, its last jobs run within an hour", () =>
+    simulate((fleet) =>
+      Effect.gen(function* () {
+        const [{ done }, web] = [yield* withWorker(fleet), yield* fleet.start(openFor)]
+        yield* Effect.andThen(web.create("a"), web.use("a", jobs.add(0)))
+        yield* Effect.sleep("10 seconds")
+        web.cutOff.add(directory)
+        yield* Effect.sleep("10 minutes")
+        yield* Effect.andThen(web.use("a", jobs.add(0)), web.kill)
+        yield* Effect.sleep("1 hour")
+        expect(done).toHaveLength(2)
+      }).pipe(Effect.provideService(Sessions.Lease, "2 minutes"))
+    ))
+
+  it.each([directory, "a"])("of %s at the close, the tenant still wakes", (store) =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const { create, done, use } = yield* withWorker(fleet)
+        yield* create("a")
+        yield* use(
+          "a",
+          Effect.map(jobs.add(0, { delay: "5 minutes" }), () => fleet.down.add(store))
+        )
+        yield* Effect.sleep("2 minutes")
+        fleet.down.clear()
+        yield* Effect.sleep("4 minutes")
+        expect(done).toEqual([["a", 300]])
+      })
+    )
+  )
+})
+
+it("an open idle tenant costs the directory no call of its own", () =>
+  simulate(
+    Effect.fnUntraced(function* (fleet) {
+      const { create, use } = yield* fleet.start({ layer: () => Layer.empty, idleTimeToLive: "1 day" })
+      const callsWith = Effect.fnUntraced(function* (names: Array<string>) {
+        yield* Effect.andThen(
+          create(...names),
+          Effect.forEach(names, (name) => use(name, Effect.void))
+        )
+        yield* Effect.sleep("1 minute")
+        fleet.calls.length = 0
+        yield* Effect.sleep("2 minutes")
+        expect(new Set(fleet.calls)).toEqual(new Set([directory]))
+        return fleet.calls.length
+      })
+      const withOne = yield* callsWith(["a"])
+      expect(yield* callsWith([..."bcdefghijk"])).toBeLessThan(withOne + 5)
+    })
+  ))
