@@ -64,7 +64,7 @@ export class Fleet {
       backend,
       layer: layer && ((name) => Layer.provide(layer(name), Layer.effectDiscard(noteOpen(name))))
     }) {}
-    const scope = yield* Scope.make()
+    const scope = yield* Scope.fork(yield* Effect.scope)
     const all = Layer.provideMerge(Tenants.layer, Shared.layer(backend(directory)))
     const context = yield* Layer.buildWithScope(all, scope)
     const run = <A, E>(self: Effect.Effect<A, E, any>) => Effect.provideContext(self, context as Context.Context<any>)

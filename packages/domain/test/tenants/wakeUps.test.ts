@@ -7,7 +7,9 @@ import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { directory, type Fleet, seconds, simulate, wakeUps } from "./Fleet.ts"
 
 /** A job's value is how many seconds it takes. */
-const jobs = DJobs.make("jobs", { value: Schema.Number })
+const jobsFrom = (least: number) =>
+  DJobs.make("jobs", { value: Schema.Number.check(Schema.makeFilter((time) => time >= least)) })
+const jobs = jobsFrom(0)
 const unserved = DJobs.make("unserved", { value: Schema.Number })
 
 const running = (worker: Effect.Effect<never, unknown, Store>) => Layer.effectDiscard(Effect.forkScoped(worker))
@@ -146,10 +148,9 @@ describe("work that is not due", () => {
       })
     ))
 
-  const strings = DJobs.make("jobs", { value: Schema.Union([Schema.Number, Schema.String]) })
   it.each([
     ["has no worker", unserved.add(0), 1],
-    ["can't be read", strings.add("of a newer release"), 0]
+    ["can't be read", jobsFrom(-1).add(-1), 0]
   ])("is a job that %s. It is tried less and less often, and hides no other", (_, add, warnings) =>
     simulate((fleet) =>
       Effect.gen(function* () {
