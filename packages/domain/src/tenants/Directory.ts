@@ -6,10 +6,11 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { denied } from "../backend/errors.ts"
+import { denied, isTooLarge } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
-import { type StoreKey, storeIn } from "../stm/engine/StoreKey.ts"
+import { SessionNames } from "../stm/client/SessionNames.ts"
+import type { StoreKey } from "../stm/engine/StoreKey.ts"
 
 const states = ["creating", "ready", "removing", "removed"] as const
 
@@ -53,7 +54,9 @@ export class Directory<D> {
   }
 
   entryOf(name: string): Effect.Effect<Entry | undefined, StoreError, D> {
-    return Effect.map(this.entries.get(name), Option.getOrUndefined)
+    // A visitor may choose a name that is too long for a key.
+    const entry = Effect.catchIf(this.entries.get(name), isTooLarge, () => Effect.succeedNone)
+    return Effect.map(entry, Option.getOrUndefined)
   }
 
   /** Fails with the code `NoSuchTenant` unless the tenant is ready. Costs one read. */
@@ -65,8 +68,8 @@ export class Directory<D> {
 
   /** Returns the entry of a name, which is `creating` if it is new. */
   reserve(name: string): Effect.Effect<Entry, StoreError, D> {
-    return Effect.flatMap(storeIn(this.store), ({ engine }) =>
-      this.entries.getOrSet(name, () => ({ state: "creating", token: engine.clientId }))
+    return Effect.flatMap(Effect.flatten(SessionNames), (token) =>
+      this.entries.getOrSet(name, () => ({ state: "creating", token }))
     )
   }
 

@@ -81,6 +81,15 @@ export interface Tenants<out E, out R, out D> {
    */
   readonly adopt: (name: string) => Effect.Effect<void, E | StoreError, R | D>
   /**
+   * Deletes all data of a tenant, and closes its store for good. Once it has returned, no process can write there, and
+   * the name is never given again. If it fails or is killed, call it again. Does nothing for a removed tenant.
+   *
+   * - Errors: `InvalidInput` if the store is being moved, or has left its address. Nothing has changed then.
+   * - Conflicts: it stops all other use of the tenant. It can't run inside a transaction.
+   * - Cost: reads and deletes every cell. On PostgreSQL, it waits for the SQL transactions that are open in the database.
+   */
+  readonly remove: (name: string) => Effect.Effect<void, E | StoreError, R | D>
+  /**
    * The names of all tenants, in order.
    *
    * - Conflicts: none.
@@ -121,13 +130,18 @@ const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, 
 
 const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOptions<D, E, R, S, E2, R2>) => {
   const stores = new TenantStores(new Directory(id, options.directory), options)
+  const tag = classOf(id, withDirectory(stores, options))
+  // If the caller has the `layer` of the class, its next `get` sees the change.
+  const invalidate = (name: string) =>
+    Effect.flatMap(Effect.serviceOption(tag), (map) => (map._tag === "Some" ? map.value.invalidate(name) : Effect.void))
   const tenants: Tenants<E, R, D> = {
     create: (name) => stores.create(name),
-    adopt: (name) => stores.adopt(name),
+    adopt: (name) => Effect.andThen(stores.adopt(name), invalidate(name)),
+    remove: (name) => Effect.andThen(stores.remove(name), invalidate(name)),
     names: stores.directory.names,
     store: (name) => stores.layer(name)
   }
-  return Object.assign(classOf(id, withDirectory(stores, options)), tenants)
+  return Object.assign(tag, tenants)
 }
 
 /**
@@ -135,7 +149,8 @@ const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOp
  * services of the option `layer`. With the option `directory`, the class also has the members of `Tenants`.
  *
  * - Errors: `get` fails as the namespace's backend or Layer does when it opens. Nothing stays open then, and the next
- *   `get` tries again. With a directory, it also fails as `Tenants` says.
+ *   `get` tries again. With a directory, it also fails as `Tenants` says, and tries a tenant again only after a
+ *   backoff of 250 ms to 10 seconds. `invalidate` ends that.
  * - Conflicts: none between namespaces. No transaction spans two of them.
  * - Cost: each open namespace is a store with its own caches.
  */

@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Scope from "effect/Scope"
 import type { Backend } from "../backend/Backend.ts"
+import { unavailable } from "../backend/errors.ts"
 import { MayCreate } from "../backend/MayCreate.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
@@ -61,6 +62,22 @@ export class TenantStores<E, R, D> {
     })
   }
 
+  /** A store that is not the tenant's stops it before any change. */
+  remove(name: string): Effect.Effect<void, E | StoreError, R | D> {
+    return Effect.gen({ self: this }, function* () {
+      yield* onlyOutside("Removing a tenant")
+      const entry = yield* this.directory.entryOf(name)
+      if (entry === undefined || entry.state === "creating") return yield* noSuchTenant(name, entry)
+      if (entry.state === "removed") return
+      yield* this.use(name, false, (store) =>
+        Effect.flatMap(marker.prepareErase(store, { name, token: entry.token }), ({ erase }) =>
+          Effect.andThen(this.directory.advance(name, "removing"), Effect.mapError(erase, unfinished(name)))
+        )
+      )
+      yield* this.directory.advance(name, "removed")
+    })
+  }
+
   private reserve(name: string) {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Creating a tenant")
@@ -85,3 +102,10 @@ export class TenantStores<E, R, D> {
 }
 
 const asTool: StoreOptions = { reportMillis: 0 }
+
+/** Rewords an error from the middle of a removal. The original says that nothing was changed. */
+const unfinished = (name: string) => (cause: StoreError) =>
+  unavailable(
+    `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is solved: ${cause.message}`,
+    { cause }
+  )

@@ -3,28 +3,36 @@
  * that of another tenant. So it is refused.
  */
 import * as Effect from "effect/Effect"
-import { hasData } from "../admin/backup/Restorer.ts"
-import { invalidInput } from "../backend/errors.ts"
+import { raiseEpoch } from "../admin/backup/Backup.ts"
+import { hasData, Restorer, withoutEpochs } from "../admin/backup/Restorer.ts"
+import { refuseIfMoved } from "../admin/move/refuseIfMoved.ts"
+import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { fence } from "../core/MoveCells.ts"
 import { restoreMarker, tenantMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
 import * as Operation from "../stm/run/Operation.ts"
-import { partitionChecks, refuseDuringRestore } from "../stm/store/restoreMarker.ts"
+import { partitionChecks, refuseDuringRestore, saysRemoved } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
 import type { Identity } from "./Directory.ts"
+
+interface Marker extends Identity {
+  /** Set while the processes of the tenant that had the store may not know that they have lost it. */
+  readonly isTaken?: boolean
+}
 
 const run = <A>(store: StoreShape, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
   Effect.provideService(Operation.make(Store, "tenant", step), Store, store)
 
-const storedMarker = (tx: TxView): Identity | undefined => {
+const storedMarker = (tx: TxView): Marker | undefined => {
   const value = tx.get(tenantMarker)
   // Only this module writes the cell.
-  return value && (jsonOf(value) as Identity)
+  return value && (jsonOf(value) as Marker)
 }
 
-const markerIn = (tx: TxView): Identity | undefined => {
+const markerIn = (tx: TxView): Marker | undefined => {
   tx.prefetch([restoreMarker, tenantMarker], [])
   refuseDuringRestore(tx)
   return storedMarker(tx)
@@ -36,22 +44,42 @@ const refusal = ({ name }: Identity, problem: string): StoreError =>
       "If the store is meant for this tenant, call `adopt`"
   )
 
-const check = (tenant: Identity, marker: Identity | undefined): void => {
-  if (marker === undefined) throw refusal(tenant, "has no tenant's marker")
-  if (marker.name !== tenant.name) throw refusal(tenant, `belongs to the tenant ${JSON.stringify(marker.name)}`)
-  if (marker.token !== tenant.token) throw refusal(tenant, "belongs to a tenant of that name in another directory")
+const problemOf = ({ name, token }: Identity, marker: Marker | undefined): string | undefined => {
+  if (marker === undefined) return "has no tenant's marker"
+  if (marker.name !== name) return `belongs to the tenant ${JSON.stringify(marker.name)}`
+  return marker.token === token ? undefined : "belongs to a tenant of that name in another directory"
 }
 
-/** Fails unless the store is the tenant's, now and in each later epoch. Costs one read. */
+const check = (tenant: Identity, marker: Marker | undefined): void => {
+  const problem = problemOf(tenant, marker)
+  if (problem !== undefined) throw refusal(tenant, problem)
+}
+
+/** Fails unless the store is the tenant's. Returns its epoch. Costs one read. */
+const verify = (store: StoreShape, tenant: Identity): Effect.Effect<number, StoreError> =>
+  run(store, (tx) => {
+    check(tenant, markerIn(tx))
+    return tx.epoch
+  })
+
+/**
+ * Verifies the store, and makes each opening of a collection check the marker once the store is in a later epoch. A
+ * store that was dropped comes back empty in such an epoch, and a restore may bring the marker of another tenant.
+ */
 export const guard = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
-  Effect.map(
-    run(store, (tx) => {
-      check(tenant, markerIn(tx))
-      return tx.epoch
-    }),
-    (epoch) =>
-      void partitionChecks.set(store.engine, (tx) => void (tx.epoch > epoch && check(tenant, storedMarker(tx))))
-  )
+  Effect.map(verify(store, tenant), (epoch) => {
+    partitionChecks.set(store.engine, (tx) => void (tx.epoch > epoch && check(tenant, storedMarker(tx))))
+  })
+
+/** Waits until the store is refused for good. It reads only after a new epoch, and needs no timer. */
+export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect<void> => {
+  const { engine } = store
+  const after = (epoch: number): Effect.Effect<never, StoreError> =>
+    engine
+      .awaitEpochAfter(epoch)
+      .pipe(Effect.andThen(engine.outages.retry(verify(store, tenant), isOutage)), Effect.flatMap(after))
+  return Effect.ignore(after(engine.epoch))
+}
 
 /** Marks an empty store, unless it is the tenant's already. */
 export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
@@ -62,9 +90,37 @@ export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<vo
     tx.set(tenantMarker, jsonValue(tenant))
   })
 
-/** Marks a store, whatever it has. */
-export const takeOver = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
-  run(store, (tx) => {
-    markerIn(tx)
+/** Marks a store, whatever it has. If another tenant had it, a new epoch makes that tenant's processes notice. */
+export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity) {
+  const isTaken = yield* run(store, (tx) => {
+    const marker = markerIn(tx)
+    const isTaken = marker !== undefined && (marker.isTaken === true || problemOf(tenant, marker) !== undefined)
+    tx.set(tenantMarker, jsonValue({ ...tenant, isTaken } satisfies Marker))
+    return isTaken
+  })
+  if (!isTaken) return
+  yield* Effect.provideService(raiseEpoch(), Store, store)
+  yield* run(store, (tx) => {
+    check(tenant, markerIn(tx))
     tx.set(tenantMarker, jsonValue(tenant))
   })
+})
+
+/** Checks that the tenant's store can be erased, and changes nothing. Returns the effect that erases it. */
+export const prepareErase = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity) {
+  const { backend } = store.engine
+  const checkOwner = (tx: TxView) => check(tenant, saysRemoved(tx.get(restoreMarker)) ? storedMarker(tx) : markerIn(tx))
+  if (backend.raiseEpoch === undefined) return yield* withoutEpochs()
+  yield* Effect.provideService(refuseIfMoved(Store), Store, store)
+  const { cells } = yield* backend.read({ keys: [fence], ranges: [] })
+  if (cells[0] !== undefined) return yield* beingMoved(tenant)
+  yield* run(store, checkOwner)
+  const erase = new Restorer(Store, store.engine).erase(checkOwner)
+  return { erase: Effect.provideService(erase, Store, store) as Effect.Effect<void, StoreError> }
+})
+
+const beingMoved = ({ name }: Identity): StoreError =>
+  invalidInput(
+    `The store of the tenant ${JSON.stringify(name)} is being moved, so a copy of its data would stay. Nothing was changed. ` +
+      "Finish or cancel the move first"
+  )

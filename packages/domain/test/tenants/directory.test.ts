@@ -1,27 +1,236 @@
 /** `Namespaces` with a directory, in memory. */
 import { Effect, Layer, Stream } from "effect"
-import { expect, expectTypeOf, it } from "vitest"
+import { describe, expect, expectTypeOf, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { DCounter, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { unavailable } from "../../src/backend/errors.ts"
+import { fence } from "../../src/core/MoveCells.ts"
+import { jsonValue } from "../../src/core/values/JsonValue.ts"
+import { Backend, Backup, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import * as Operation from "../../src/stm/run/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
+import {
+  classOn,
+  noSuchTenant,
+  openElsewhere,
+  Shared,
+  tenantSuite,
+  tickets,
+  withShared
+} from "../support/tenantSuite.ts"
 
-class Shared extends Store.named<Shared>()("shared") {}
-const counter = DCounter.make("visits")
+type BackendOf = ReturnType<typeof MemoryBackend.byName>
 
-it("opens only the tenants that were created, and keeps their data", async () => {
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
-    directory: Shared,
-    backend: MemoryBackend.byName()
-  }) {}
-  expectTypeOf(Tenants.layer).toEqualTypeOf<Layer.Layer<Tenants, never, Shared>>()
-  expectTypeOf(Tenants.store("a")).toEqualTypeOf<Layer.Layer<Store, StoreError, Shared>>()
-  const visit = (name: string) => Effect.provide(counter.addAndGet(1), Tenants.get(name))
-  const test = Effect.gen(function* () {
-    yield* Effect.forEach(["b", "a", "a"], Tenants.create)
-    expect(yield* Effect.forEach(["a", "b", "a"], visit)).toEqual([1, 1, 2])
-    expect(yield* Effect.provide(counter.get, Tenants.store("a"))).toBe(2)
-    expect((yield* Effect.flip(visit("c"))).reason).toMatchObject({ code: "NoSuchTenant" })
-    expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a", "b"])
+const test = (name: string, body: (backend: BackendOf) => Parameters<typeof withShared>[0]) =>
+  it(name, () => new Sim().run(withShared(body(MemoryBackend.byName()))))
+
+const messageOf = <R>(self: Effect.Effect<unknown, StoreError, R>) =>
+  Effect.map(Effect.flip(self), ({ message }) => message)
+
+/** Returns a backend whose calls go through `around`. */
+const wrapped = (
+  real: Backend["Service"],
+  around: <A>(call: Effect.Effect<A, StoreError>, kind: string) => Effect.Effect<A, StoreError>
+) =>
+  Layer.succeed(Backend, {
+    ...real,
+    sync: undefined,
+    read: (request) => around(real.read(request), "read"),
+    commit: (requests) => around(real.commit(requests), "commit"),
+    raiseEpoch: (above) => around(real.raiseEpoch!(above), "raiseEpoch")
   })
-  await new Sim().run(Effect.provide(test, Layer.provideMerge(Tenants.layer, Shared.layerMemory)))
+
+describe("in memory", () => tenantSuite(MemoryBackend.byName))
+
+describe("get", () => {
+  test("keeps the data of a closed tenant, and opens nothing for another name", (stores) =>
+    Effect.gen(function* () {
+      const opened = new Set<string>()
+      const backend = (name: string) => Layer.tap(stores(name), () => Effect.sync(() => opened.add(name)))
+      const layer = Layer.effectDiscard(
+        Effect.andThen(
+          Backend,
+          tickets.getOrSet("layer", () => "built")
+        )
+      )
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer }) {}
+      expectTypeOf(Tenants.layer).toEqualTypeOf<Layer.Layer<Tenants, never, Shared>>()
+      expectTypeOf(Tenants.store("a")).toEqualTypeOf<Layer.Layer<Store, StoreError, Shared>>()
+      const process = yield* Layer.build(Tenants.layer)
+      const write = (name: string) =>
+        tickets.set(name, "a").pipe(Effect.provide(Tenants.get(name)), Effect.provide(process))
+      const keysOf = (name: string) => Effect.provide(tickets.keys(), Tenants.store(name))
+      for (const name of ["a", "", "x".repeat(100_000), "\ud800"]) {
+        expect(yield* Effect.flip(write(name))).toMatchObject(noSuchTenant)
+        expect(yield* Effect.flip(keysOf(name))).toMatchObject(noSuchTenant)
+        expect(yield* Effect.flip(Tenants.remove(name))).toMatchObject(noSuchTenant)
+      }
+      expect(opened.size).toBe(0)
+      yield* Effect.forEach(["b", "a"], Tenants.create)
+      yield* write("a")
+      yield* Tenants.create("a")
+      expect(yield* Effect.forEach(["a", "b"], keysOf)).toEqual([["a", "layer"], []])
+      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a", "b"])
+    }))
+
+  test("goes on while the directory is down, and an idle tenant makes no call", () =>
+    Effect.gen(function* () {
+      let [calls, isDown] = [0, false]
+      const counted = <A>(call: Effect.Effect<A, StoreError>) =>
+        Effect.andThen(
+          Effect.sync(() => calls++),
+          call
+        )
+      const store = MemoryBackend.make()
+      const backend = () => wrapped(store, counted)
+      const options = { directory: Shared, backend, idleTimeToLive: "1 day", store: { reportMillis: 0 } } as const
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      const directory = wrapped(MemoryBackend.make(), (call) =>
+        Effect.suspend(() => (isDown ? unavailable("down") : counted(call)))
+      )
+      const write = (name: string) => Effect.provide(tickets.set("a", "a"), Tenants.get(name))
+      yield* Effect.gen(function* () {
+        yield* Effect.andThen(Tenants.create("a"), write("a"))
+        yield* Effect.sleep("1 minute")
+        calls = 0
+        yield* Effect.sleep("1 hour")
+        expect(calls).toBe(0)
+        isDown = true
+        yield* write("a")
+        expect((yield* Effect.flip(write("b"))).isOutage).toBe(true)
+      }).pipe(Effect.provide(Layer.provideMerge(Tenants.layer, Shared.layer(directory, { reportMillis: 0 }))))
+    }))
+
+  test("tries a tenant that fails to open again with a backoff", (backend) =>
+    Effect.gen(function* () {
+      let [openings, isBroken] = [0, true]
+      const layer = Layer.effectDiscard(
+        Effect.suspend(() => (openings++, isBroken ? Effect.fail("broken") : Effect.void))
+      )
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer }) {}
+      const process = yield* Layer.build(Tenants.layer)
+      const open = Effect.void.pipe(Effect.provide(Tenants.get("a")), Effect.provide(process))
+      yield* Tenants.create("a")
+      for (let i = 0; i < 240; i++) expect(yield* Effect.delay(Effect.flip(open), 250)).toBe("broken")
+      // After 0.25, 0.5, 1, 2, 4 and 8 seconds, and then every 10.
+      expect(openings).toBe(11)
+      isBroken = false
+      yield* Effect.delay(open, "10 seconds")
+      isBroken = true
+      yield* Effect.flip(open)
+      isBroken = false
+      yield* Effect.delay(open, 250)
+    }))
+
+  test("closes an idle tenant that another process has removed", (backend) =>
+    Effect.gen(function* () {
+      let open = 0
+      const layer = Layer.effectDiscard(
+        Effect.acquireRelease(
+          Effect.sync(() => open++),
+          () => Effect.sync(() => open--)
+        )
+      )
+      const options = { directory: Shared, backend, layer, idleTimeToLive: "1 day" } as const
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      const process = yield* Layer.build(Tenants.layer)
+      const visit = Effect.void.pipe(Effect.provide(Tenants.get("a")), Effect.provide(process))
+      yield* Effect.andThen(Tenants.create("a"), visit)
+      // A restore of its own backup does not close it.
+      const backup = Stream.fromIterable(yield* Effect.provide(Stream.runCollect(Backup.stream()), Tenants.store("a")))
+      yield* Effect.provide(Backup.restore(backup, { replace: true }), Tenants.store("a"))
+      yield* Effect.sleep("1 minute")
+      expect(open).toBe(1)
+      yield* Effect.andThen(Tenants.remove("a"), Effect.sleep("1 second"))
+      expect(open).toBe(0)
+      expect(yield* Effect.flip(visit)).toMatchObject(noSuchTenant)
+    }))
+})
+
+describe("the marker", () => {
+  test("keeps a second tenant out of a store, and its removal too", (backend) =>
+    Effect.gen(function* () {
+      const slip = () => backend("a")
+      yield* Effect.forEach(["a", "b"], classOn(backend).create)
+      for (const call of [classOn(slip).create("c"), classOn(slip).remove("b"), openElsewhere(slip, "b")])
+        expect(yield* messageOf(call)).toContain('belongs to the tenant "a"')
+      expect(yield* Effect.flip(classOn(slip).remove("c"))).toMatchObject(noSuchTenant)
+      expect(
+        yield* messageOf(
+          classOn(backend, "Staging")
+            .create("a")
+            .pipe(Effect.provide(Layer.fresh(Shared.layerMemory)))
+        )
+      ).toContain("in another directory")
+      expect(yield* messageOf(classOn(backend, "Projects").create("a"))).toContain("in another directory")
+      expect(yield* Stream.runCollect(classOn(backend).names)).toEqual(["a", "b"])
+    }))
+
+  test("is written into a store with data only by adopt, which also ends the backoff", (backend) =>
+    Effect.gen(function* () {
+      const Tenants = classOn(backend)
+      yield* Effect.provide(tickets.set("old", "a"), Store.layer(backend("a")))
+      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Store.layer(backend("a")))
+      expect(yield* messageOf(Tenants.create("a"))).toContain("has data already")
+      const keys = Effect.provide(tickets.keys(), Tenants.get("a"))
+      yield* Effect.gen(function* () {
+        yield* Tenants.adopt("a")
+        expect(yield* keys).toEqual(["old"])
+        // This backup is older than the marker.
+        yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Tenants.store("a"))
+        expect(yield* messageOf(keys)).toContain("has no tenant's marker")
+        yield* Tenants.adopt("a")
+        expect(yield* keys).toEqual(["old"])
+      }).pipe(Effect.provide(Tenants.layer))
+    }))
+
+  test("stops a running tenant whose store gets another's backup, until it adopts that", (backend) =>
+    Effect.gen(function* () {
+      const Tenants = classOn(backend)
+      yield* Effect.forEach(["a", "clone"], Tenants.create)
+      yield* Effect.provide(tickets.set("a", "a"), Tenants.store("a"))
+      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Tenants.store("a"))
+      const inClone = yield* openElsewhere(backend, "clone")
+      expect(yield* inClone(tickets.keys())).toEqual([])
+      yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Tenants.store("clone"))
+      expect(yield* messageOf(inClone(tickets.keys()))).toContain('belongs to the tenant "a"')
+      yield* Tenants.adopt("clone")
+      expect(yield* inClone(tickets.keys())).toEqual(["a"])
+    }))
+
+  test("stops a running tenant whose store another has adopted, also if that call was stopped once", () =>
+    Effect.gen(function* () {
+      const store = MemoryBackend.make()
+      const backend = () => wrapped(store, (call) => call)
+      const failing = () => wrapped(store, (call, kind) => (kind === "raiseEpoch" ? unavailable("down") : call))
+      yield* classOn(backend).create("a")
+      const inA = yield* openElsewhere(backend, "a")
+      yield* inA(tickets.set("a", "a"))
+      yield* Effect.flip(classOn(failing).adopt("b"))
+      yield* classOn(backend).adopt("b")
+      expect(yield* messageOf(inA(tickets.set("late", "a")))).toContain('belongs to the tenant "b"')
+      // A further call needs no new epoch.
+      yield* classOn(failing).adopt("b")
+    }))
+})
+
+describe("remove", () => {
+  test("changes nothing while the store is being moved", (backend) =>
+    Effect.gen(function* () {
+      const Tenants = classOn(backend)
+      yield* Tenants.create("a")
+      const begin = Operation.make(Store, "move", (tx) => tx.set(fence, jsonValue({ state: "copying" })))
+      yield* Effect.provide(begin, Tenants.store("a"))
+      expect(yield* messageOf(Tenants.remove("a"))).toContain("is being moved")
+      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a"])
+    }))
+
+  test("says that data may remain if it fails in the middle", () =>
+    Effect.gen(function* () {
+      const store = MemoryBackend.make()
+      const Tenants = classOn(() =>
+        wrapped(store, (call, kind) => (kind === "raiseEpoch" ? unavailable("down") : call))
+      )
+      yield* Tenants.create("a")
+      expect(yield* messageOf(Tenants.remove("a"))).toContain("Call `remove` again")
+    }))
 })

@@ -17,7 +17,7 @@ import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { isExpired } from "../../core/values/ValueMetadata.ts"
 import { mismatchOf } from "../../data/schema/Comparison.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
-import { restoreNotComplete } from "../../stm/store/restoreMarker.ts"
+import { refusalBy } from "../../stm/store/restoreMarker.ts"
 import { type Page, scan } from "../../stm/store/scan.ts"
 import { storeIn } from "../../stm/engine/StoreKey.ts"
 import type { Item } from "../../stm/kernel/TxView.ts"
@@ -103,7 +103,7 @@ class Exporter<A> {
   /** The output of the next page. Throws `StoreError` (`SchemaMismatch`, `Undecodable`, `Corrupt`, `Unavailable`). */
   outputOf(page: Page, nowMillis: number): ReadonlyArray<A> {
     if (page.range === 0) {
-      if (page.entries.length > 0) throw restoreNotComplete()
+      if (page.entries.length > 0) throw refusalBy(page.entries[0]!.cell.value)
       return []
     }
     if (page.range <= this.collections.length) return this.readSchemas(page)

@@ -10,6 +10,8 @@
  *    process runs them on a part of the data.
  * 5. It runs the cleanup actions, as if all processes of the backup had died.
  * 6. It deletes the marker.
+ *
+ * The removal of a tenant takes the first three steps (`erase`).
  */
 import * as Effect from "effect/Effect"
 import { invalidInput, isTooLarge, limitExceeded, unavailable } from "../../backend/errors.ts"
@@ -20,14 +22,23 @@ import { epochOf, type Version } from "../../core/commits/Version.ts"
 import { type Key, keysWithin, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
-import { claimOf } from "../../core/MoveCells.ts"
+import { claimOf, sqlFence } from "../../core/MoveCells.ts"
 import { cleanupPrefix, prefixes, sidOf } from "../../core/sessions/SessionCells.ts"
 import { identityOf, type Origin, originKey, originOf, type Seen } from "../../core/StoreIdentity.ts"
-import { arrivalPauses, auditLog, moves, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
+import {
+  arrivalPauses,
+  auditLog,
+  moves,
+  perCollection,
+  restoreMarker,
+  shared,
+  tenantMarker
+} from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import * as Sessions from "../../data/sessions/Sessions.ts"
 import { findStore, placeOf, reportLostCommits } from "../../stm/store/moves/identityCells.ts"
+import { refusalBy, removedValue, saysRemoved } from "../../stm/store/restoreMarker.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
@@ -75,6 +86,9 @@ export const deletedRanges = [
   staged,
   ...allKeysExcept([restoreMarker, moves, ...auditPrefixes])
 ]
+
+/** What `erase` deletes. The tenant's marker stays, so that a second call can tell that the store is the right one. */
+const erasedRanges = [keysWithin(prefixes.exists), staged, ...allKeysExcept([restoreMarker, moves, tenantMarker])]
 
 /**
  * A store counts as empty if it has no cell in these ranges. The other keys are written by idle processes and servers,
@@ -165,6 +179,7 @@ export class Restorer {
     if (this.engine.backend.raiseEpoch === undefined) throw withoutEpochs()
     const isUsed = hasData(tx)
     const marker = tx.get(restoreMarker)
+    if (saysRemoved(marker)) throw refusalBy(marker!)
     const isUnfinished = marker !== undefined
     // A move also sets the marker in its target, with a *claim* that names the move. Once that copy is complete, the
     // old place may be closed for good, so a restore must not overwrite the copy.
@@ -250,6 +265,28 @@ export class Restorer {
   /** Step 6. */
   get finish(): Effect.Effect<void, StoreError, any> {
     return this.step("finish", (tx) => tx.delete(restoreMarker))
+  }
+
+  /**
+   * Closes the store for good, and empties it. `check` runs in the commit that closes it. Several processes may do this
+   * at once, and any of them finishes what another has begun.
+   */
+  erase(check: (tx: TxView) => void): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { backend } = this.engine
+      yield* Operation.make(this.store, "restore.erase", (tx) => {
+        check(tx)
+        if (saysRemoved(tx.get(restoreMarker))) return
+        tx.set(restoreMarker, removedValue)
+        // SQL adds jobs without a commit, so no epoch stops it.
+        tx.set(sqlFence, fromCounter(1))
+      })
+      const { cells, version } = yield* backend.read({ keys: [restoreMarker], ranges: [] })
+      this.markerVersion = cells[0]?.version ?? -1
+      yield* backend.raiseEpoch!(version)
+      yield* backend.external?.awaitOpen ?? Effect.void
+      yield* Effect.forEach(erasedRanges, (range) => this.consume(range, () => {}), { discard: true })
+    })
   }
 
   /** Deletes all cells of a range, in steps. Calls `use` with each one. */

@@ -29,7 +29,7 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { identityOf } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { findStore } from "../../stm/store/moves/identityCells.ts"
-import { restoreNotComplete } from "../../stm/store/restoreMarker.ts"
+import { refusalBy } from "../../stm/store/restoreMarker.ts"
 import { scan } from "../../stm/store/scan.ts"
 import { Past } from "../../stm/past/Past.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
@@ -250,7 +250,7 @@ export const copyStore = (
   Stream.unwrap(
     Effect.gen(function* () {
       const first = yield* backend.read({ keys: [restoreMarker], ranges: [{ ...allKeys, limit: 1 }] })
-      if (first.cells[0] !== undefined) return yield* restoreNotComplete()
+      if (first.cells[0] !== undefined) return yield* refusalBy(first.cells[0].value)
       const buffer = new ChangeBuffer(first.version)
       yield* Effect.forkScoped(buffer.follow(backend), { startImmediately: true })
       const readPage = pageReader(backend)

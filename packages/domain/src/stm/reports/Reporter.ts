@@ -23,6 +23,7 @@ import { Journal } from "../../core/commits/Journal.ts"
 import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
 import { newReportsOf } from "../../core/reports/ReportCells.ts"
 import * as Stats from "../../core/reports/Stats.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import { isFaultWithoutName } from "./faults.ts"
 import { Owner } from "./ProcessName.ts"
 import { bytesWithin, type Engine, rollUp } from "./rollUp.ts"
@@ -193,6 +194,8 @@ export class Reporter {
     const { engine } = this
     if (engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
     const journal = new Journal()
+    // A report opens no collection, so only this keeps it out of the store of a removed tenant.
+    journal.addRead(restoreMarker, undefined)
     const prefix = newReportsOf(engine.user)
     const value = Stats.toValue(report, bytesWithin(engine.limits))
     journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)

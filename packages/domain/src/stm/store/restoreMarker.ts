@@ -1,28 +1,45 @@
 /**
  * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
  * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
+ *
+ * The store of a removed tenant keeps that cell for good, with a value whose error is final.
  */
 import { descriptionsOf } from "../../backend/copies.ts"
-import { hasCode, unavailable } from "../../backend/errors.ts"
+import { denied, hasCode, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
+import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
 
 const notComplete =
   "The store is being restored or moved here, so it has only a part of its data. Nothing was read or written. " +
   "Try again when that has ended. If it was stopped, run it again"
 
-export const restoreNotComplete = (): StoreError => unavailable(notComplete, { code: "Restoring" })
+const removed =
+  "The store is that of a tenant that was removed. Nothing was read or written. It stays closed, so use another store"
+
+/** A restore sets the marker to the version of its backup, which is never negative. */
+const removedCounter = -1
+
+export const removedValue: Value = /* @__PURE__ */ fromCounter(removedCounter)
+
+export const saysRemoved = (marker: Value | undefined): boolean =>
+  marker !== undefined && toCounter(marker) === removedCounter
+
+/** Returns the error for a store that has this marker. */
+export const refusalBy = (marker: Value): StoreError =>
+  saysRemoved(marker) ? denied(removed, { code: "NoSuchTenant" }) : unavailable(notComplete, { code: "Restoring" })
 
 export const isRestoreNotComplete = (error: StoreError): boolean => hasCode(error, "Restoring")
 
-/** For the engine of each partition, a function that throws if the store is no longer that partition. */
+/** For the engine of each partition or tenant, a function that throws if the store is no longer its own. */
 export const partitionChecks = /* @__PURE__ */ descriptionsOf<(tx: TxView) => void>("partition's check")
 
-/** Throws `StoreError` (`Unavailable`) unless the store is complete, and `InvalidInput` in a deleted partition. */
+/** Throws `StoreError` if the store has the marker, or is no longer that of its partition or tenant. */
 export const refuseDuringRestore = (tx: TxView): void => {
-  if (tx.get(restoreMarker) !== undefined) throw restoreNotComplete()
+  const marker = tx.get(restoreMarker)
+  if (marker !== undefined) throw refusalBy(marker)
   partitionChecks.get(tx.store)?.(tx)
 }
 

@@ -23,7 +23,7 @@ import { limitsOf } from "../kernel/refusals.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
 import type { Past } from "../past/Past.ts"
-import { restoreNotComplete } from "./restoreMarker.ts"
+import { refusalBy } from "./restoreMarker.ts"
 import { StepLimit } from "./StepLimit.ts"
 
 /** Most entries of a page. */
@@ -94,7 +94,10 @@ const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, course: Course
       const read =
         held?.read(backend, { keys: [], ranges: page }) ?? backend.read({ keys: [restoreMarker], ranges: page })
       return read.pipe(
-        Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
+        Effect.filterOrFail(
+          ({ cells }) => cells[0] === undefined,
+          ({ cells }) => refusalBy(cells[0]!.value)
+        ),
         Effect.map((reply) => ({ ...reply, next: after(reply.ranges[0]!) }))
       )
     })

@@ -54,7 +54,7 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
     case "Denied":
       // Only these codes are about the caller. Any other `Denied` may come from the store, which has refused the
       // server.
-      return reason.code === "MissingRight" || reason.code === "NotOffered" || reason.code === "SessionEnded"
+      return ["MissingRight", "NotOffered", "SessionEnded", "NoSuchTenant"].includes(reason.code ?? "")
         ? undefined
         : denied(message)
     case "Overloaded":
