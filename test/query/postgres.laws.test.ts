@@ -134,6 +134,8 @@ const questions = [
   ...conditions,
   ...aggregates,
   ...groups,
+  "SELECT round(price / 2, 2), round(price * 19 / 100, 2), floor(price / 0.01), ceil(price / 0.1) FROM orders ORDER BY key",
+  "SELECT round(avg(price), 2), trunc(avg(price), 2) FROM orders GROUP BY key / 2 ORDER BY key / 2",
   "SELECT key FROM orders ORDER BY sent DESC, key",
   "SELECT key FROM orders ORDER BY note, price, key",
   "SELECT DISTINCT ON (name) name, placed FROM orders ORDER BY name, placed DESC",

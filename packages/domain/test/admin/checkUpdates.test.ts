@@ -48,6 +48,29 @@ for (const written of ["never", "before", "after"]) {
   )
 }
 
+it.effect("check warns of a dropped field that no entry has yet, and its advice works", () =>
+  Effect.gen(function* () {
+    yield* mapOf(Noted).set(1, { name: "Cy" })
+    const [found, ...others] = yield* Migrations.check([mapOf(Named)])
+    assert.deepStrictEqual([found?.severity, others], ["warning", []])
+    assert.match(found!.message, /write a field that this one lacks.*add a Migrations\.migration /)
+    yield* gives(errorsOf(mapOf(Named, dropNote)), [])
+    yield* mapOf(Named, dropNote).modify(1, rename)
+    yield* mapOf(Noted).set(2, noted)
+    yield* mapOf(Named, dropNote).modify(2, rename)
+  }).pipe(inMemory)
+)
+
+it.effect("a migration that only lacks a storedVersion is not reported as unused", () =>
+  Effect.gen(function* () {
+    yield* mapOf(Named).set(0, { name: "Bob" })
+    yield* mapOf(Noted).set(1, noted)
+    const [found, ...others] = yield* Migrations.check([mapOf(Named, dropNote)])
+    assert.include(found!.message, "storedVersion: 2")
+    assert.isEmpty(others)
+  }).pipe(inMemory)
+)
+
 it.effect("check reports a dropped field in each kind, except where no update loses it", () =>
   Effect.gen(function* () {
     yield* DRef.make("ref", { value: Noted, initial: noted }).set(noted)

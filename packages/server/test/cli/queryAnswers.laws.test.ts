@@ -59,6 +59,10 @@ it.each([
   ["h + m / 60 FROM (SELECT extract(hour FROM placed) h, date_part('minute', placed) m FROM invoices)", "10.5 10.5"],
   ["array_length(parts, 1), array_length(parts) FROM invoices", ",0 1,1"],
   ["regexp_full_match('ab', 'a.'), (meta->'color') = '\"red\"', meta = '{}' FROM invoices LIMIT 1", "true,true,false"],
+  ["round(19.99 / 2, 2), round(-19.99 / 2, 2), round(1234567890123.45 / 2, 2)", "10,-10,617283945061.73"],
+  ["floor(0.3 / 0.1), ceil(0.07 / 0.01), trunc(0.58 / 2, 2), round(0.35 / 0.1)", "3,7,0.29,4"],
+  ["round(mean, 2) FROM (SELECT avg(x) AS mean FROM (VALUES (9.99), (10.00)) t(x))", "10"],
+  ["round(12345678901234567.895, 2), trunc(9007199254740993::numeric(38, 0))", "12345678901234567.9,9007199254740993"],
   ["count(*) FROM generate_series(1, 12)", "12"]
 ])("SELECT %s", async (sql, right) => expect(await answer(`SELECT ${sql}`)).toBe(right))
 
@@ -109,9 +113,29 @@ it.each([
   ["(meta->'size') > 9 FROM invoices", "::double", "(meta->'size')::double precision > 9 FROM invoices", "true true"],
   [
     "round((min(fee) / 40.1)::numeric, 2) FROM invoices",
-    "::numeric(38, 9)",
-    "round((min(fee) / 40.1)::numeric(38, 9), 2) FROM invoices",
+    "round instead of the cast",
+    "round(min(fee) / 40.1, 2) FROM invoices",
     "0.12"
+  ],
+  [
+    "(total * 0.25)::numeric FROM invoices",
+    "::numeric(38, 4)",
+    "(total * 0.25)::numeric(38, 4) FROM invoices",
+    "4.8725 25.1"
+  ],
+  ["(19.99 / 2)::numeric(38, 2)", "or before it", "round(19.99 / 2, 2)::numeric(38, 2)", "10"],
+  ["(min(fee) / 2)::int FROM invoices", "or before it", "round(min(fee) / 2)::int FROM invoices", "3"],
+  [
+    "round(5.025 / fee - 1, 2) FROM invoices",
+    "Divide last",
+    "round((5.025 - fee) / fee, 2) FROM invoices",
+    "0.01 -0.5"
+  ],
+  [
+    "round(total / fee - 1) FROM invoices",
+    "::double precision",
+    "round(total::double precision / fee - 1) FROM invoices",
+    "3 9"
   ],
   [
     "sum(total) % sum(fee) FROM invoices",

@@ -63,6 +63,8 @@ export interface Verdict {
   readonly mismatch?: StoreError | undefined
   /** Whether the mismatch counts only if the collection still has a value of this schema. */
   readonly dependsOnValues?: boolean | undefined
+  /** The migrations that match the schema, if the mismatch keeps them from running. */
+  readonly refusedMigrations?: ReadonlyArray<PreparedMigration>
   /** Whether `migrate` may retire the schema without converting its values. */
   readonly isRetirable?: boolean | undefined
   /** Why single values may fail. */
@@ -367,7 +369,8 @@ export class Comparison {
     const own = { shape: this.declared.description.value!, number: this.ownNumber }
     const migrations = this.migrationsFrom(stored)
     const [best] = migrations
-    if (best !== undefined && this.returnsBy(best, stored)) return this.fatal(number, this.hasReturned(number))
+    if (best !== undefined && this.returnsBy(best, stored))
+      return { ...this.fatal(number, this.hasReturned(number)), refusedMigrations: migrations }
     if (best !== undefined) return { number, reading: { how: "migrate", migrations, isNewer: best.isBack === true } }
     const why = differences(stored.shape, own.shape)
     const needsMigration = ShapeOrder.isBefore(stored, own, this.lines)
@@ -484,6 +487,11 @@ export class Comparison {
       if (reading.isNewer) return undefined
       return `${start} fail with Undecodable for each value that this one writes, also after a rollback. That is not so if it has a Migrations.migrationBack. Otherwise first deploy it with one`
     }
+    if (
+      reading?.how === "newer" &&
+      !ShapeOrder.isSame(ShapeOrder.withoutNewFields(running.shape, shape), running.shape)
+    )
+      return `${start} still be able to write a field that this one lacks. This release can't update such a value. If it drops the field, add a Migrations.migration from the running Schema`
     if (reading !== undefined) return undefined
     const isReadable = ShapeOrder.fits(ShapeOrder.withoutNewFields(shape, running.shape), running.shape)
     const what = isReadable ? "updates a value that has a new field" : "reads a value that only the new Schema allows"
@@ -551,7 +559,9 @@ export class Comparison {
     const { description } = this.declared
     const migrations = this.forward
     if (migrations.length === 0) return []
-    const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
+    const used = verdicts.flatMap(({ reading, refusedMigrations = [] }) =>
+      reading?.how === "migrate" ? reading.migrations : refusedMigrations
+    )
     const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
       const schema = this.registered.find((each) => each.number === number)
       if (schema === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []

@@ -181,3 +181,23 @@ law("a race that each replay runs again has begun", function* ({ log, undone, do
   yield* Effect.all([it.send("go"), it.result])
   assert.deepStrictEqual(log, ["book"])
 })
+
+for (const [what, last, expected] of [
+  ["its own iteration", (i: number) => i, ["approve 1", "pay 1", "pay 2", "pay 3"]],
+  ["all later iterations", () => 3, ["approve 1", "pay 1"]]
+] as const)
+  law(`after a rollback, a patch that names ${what} binds just that`, function* ({ log }) {
+    let isNew = true
+    const approval = (i: number) =>
+      added(log, `approve ${i}`, { step: [1, 2, 3].filter((n) => n >= i && n <= last(i)).map((n) => `pay ${n}`) })
+    const it = yield* scenario(() =>
+      iterations((i) => all(isNew ? approval(i) : Effect.void, logged(log, `pay ${i}`), signal(`go ${i}`)))
+    )
+    yield* Effect.all([it.work, it.start, aWhile])
+    isNew = false
+    yield* Effect.all([it.send("go 1"), it.send("go 2"), aWhile])
+    assert.deepStrictEqual(log, [...expected])
+    isNew = true
+    yield* Effect.all([it.send("go 3"), it.result])
+    assert.strictEqual(log.includes("approve 3"), last(1) === 3)
+  })

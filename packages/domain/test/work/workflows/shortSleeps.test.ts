@@ -43,6 +43,7 @@ const receipt = step(
 const pauses: Record<string, Code> = {
   "polls each 5 s": all(sleep("poll 1", 5_000), sleep("poll 2", 5_000), sleep("poll 3", 5_000)),
   "retries another step": Activity.retry(receipt, { schedule: Schedule.exponential("1 second") }),
+  "uses one name for all its pauses": all(sleep("pause", 600), sleep("pause", 600)),
   "pauses for 600 ms": sleep("pause", 600),
   "pauses for a minute": sleep("pause", 60_000),
   "pauses in two branches of an inner step": step("inner", beside(sleep("left", 5_000), sleep("right", 9_000)))
@@ -53,6 +54,13 @@ for (const [what, pause] of Object.entries(pauses))
     yield* Effect.all([it.work, it.result])
     assert.deepStrictEqual(log, ["transfer"])
   })
+
+law("two steps may share a helper that pauses, also across a replay", function* () {
+  const poll = (name: string) => step(name, sleep("pause", 5_000))
+  const it = yield* scenario(() => all(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
+  yield* it.work
+  assert.isAtLeast(yield* millisOf(it.result), 115_000)
+})
 
 for (const [minutes, expected] of [
   [1, ["transfer", "transfer"]],

@@ -6,6 +6,25 @@ import { folded } from "./names.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
 /**
+ * Returns a macro that makes a rounding function go by the first 15 digits of a double. `/` and `avg` of decimals give
+ * one, so 19.99 / 2 is 9.99499…, but those digits are the exact result's.
+ *
+ * DuckDB can't choose a typed overload for an aggregate. So a CASE chooses, and `cast_to_type` keeps a decimal one.
+ */
+const roundingMacro = (name: string): string => {
+  const own = `system.main.${name}`
+  const body = (digits: string, plain: string) => {
+    const unit = `pow(10, ${digits})`
+    const rounded = `system.main.round(${own}(printf('%.14e', x * ${unit})::DOUBLE) / ${unit}, ${digits})`
+    return `CASE WHEN typeof(x) = 'DOUBLE' AND abs(x * ${unit}) < 1e14
+      THEN cast_to_type(${rounded}, ${plain}) ELSE ${plain} END`
+  }
+  const withDigits =
+    name === "round" || name === "trunc" ? `, (x, digits) AS ${body("digits", `${own}(x, digits)`)}` : ""
+  return `CREATE MACRO ${name}(x) AS ${body("0", `${own}(x)`)}${withDigits}`
+}
+
+/**
  * PostgreSQL's rules, where a setting or a macro can give them.
  *
  * `extract` calls `date_part`, which gives integers, so `integer_division` would make 2 of `7 / 3`. Adding a decimal
@@ -15,7 +34,8 @@ export const dialect = `SET TimeZone = 'UTC'; SET Calendar = 'gregorian'; SET in
   SET default_null_order = 'nulls_last_on_asc_first_on_desc'; SET ieee_floating_point_ops = false;
   CREATE MACRO date_part(part, source) AS system.main.date_part(part, source) + 0::DECIMAL(1, 0);
   CREATE MACRO array_length(items) AS system.main.array_length(items),
-    (items, dimension) AS nullif(system.main.array_length(items, dimension), 0)`
+    (items, dimension) AS nullif(system.main.array_length(items, dimension), 0);
+  ${["round", "trunc", "floor", "ceil", "ceiling"].map(roundingMacro).join("; ")}`
 
 const firstArgumentOf = (call: Node): Node | undefined => call["arguments"][0]?.expression
 

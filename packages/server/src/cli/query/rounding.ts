@@ -75,17 +75,26 @@ const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean 
   return types.some((written) => names(written, to))
 }
 
+const isRounding = (expression: Node): boolean => /^(round|trunc|floor|ceil|ceiling)$/.test(calledBy(expression))
+
 const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefined => {
   const operand: Node = cast["children"][0]
-  // These leave no fraction. DuckDB's own `INTERVAL (n) DAY` casts the result of `trunc`.
-  if (/^(trunc|floor|ceil|ceiling)$/.test(calledBy(operand)) && operand["children"].length === 1) return undefined
+  // The macros of `dialect.ts` cast only in a branch that an exact number never takes.
+  if (isRounding(operand)) return undefined
+  const rounding: Node | undefined = isRounding(operand["else_expr"] ?? {}) ? operand["else_expr"] : undefined
+  // Without digits, a macro leaves no fraction. DuckDB's own `INTERVAL (n) DAY` casts the result of `trunc`.
+  if (rounding?.["children"].length === 1) return undefined
   for (const [from, to] of pairsOf(typeOf(operand), cast["return_type"])) {
     const needed = scaleOfLiteral(operand) ?? scaleOf(from)
-    if (!isExact(to) || needed <= scaleOf(to) || isAskedFor(cast, to, syntax)) continue
+    if (!isExact(to) || needed <= scaleOf(to)) continue
+    // A cast goes by all bits of a double, so it would make 9.99 of 19.99 / 2. SUMMARIZE's casts have no location.
+    if (from["id"] === "DOUBLE" && rounding === undefined && Number.isSafeInteger(cast["query_location"]))
+      return "DuckDB would cast a double, such as the result of / or avg, to a decimal or an integer, and may round it the wrong way. Use round instead of the cast, as in round(avg(x), 2), or before it, as in round(x / 2)::int. If the query has no such cast, cast all numbers that meet there to ::double precision."
+    if (isAskedFor(cast, to, syntax)) continue
     const what = `DuckDB would round a number to ${scaleOf(to)} digits after the point`
     return needed === Infinity
       ? `${what}, where a double, a string or JSON becomes a decimal or an integer. Name the type that you want, as in ::double precision or ::numeric(${maxDigits}, 9), for all numbers that meet there.`
-      : `${what}, although it may have ${needed}. Cast all numbers that meet there to ::numeric(${maxDigits}, ${needed}), as in sum(fee)::numeric(${maxDigits}, ${needed}).`
+      : `${what}, although it may have ${needed}. Cast each of the numbers that meet there, on all sides of a UNION, a CASE or a function such as coalesce, to ::numeric(${maxDigits}, ${needed}).`
   }
   return undefined
 }
@@ -97,9 +106,19 @@ const isMadeDouble = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
   expression["return_type"].id === "DOUBLE" &&
   !isAskedFor(expression, expression["return_type"], syntax)
 
+/** Whether an expression subtracts with a quotient of exact numbers. The leading digits may cancel, and leave noise. */
+const isDifferenceOfQuotient = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
+  calledBy(expression) === "-" &&
+  expression["children"].length === 2 &&
+  nodesOf(expression).some(
+    (node) => calledBy(node) === "//" && node["children"].every((operand: Node) => isMadeDouble(operand, syntax))
+  )
+
 const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined => {
   const name = calledBy(node)
   if (name === "__cast") return roundingCast(node, syntax)
+  if (isRounding(node) && nodesOf(node).some((part) => isDifferenceOfQuotient(part, syntax)))
+    return "DuckDB would subtract with a quotient of decimals as a double, and may round the result the wrong way. Divide last: write round((a - b) / b, 2) for round(a / b - 1, 2). If the last digit does not matter, write a::double precision / b."
   if (/^(median|quantile_cont|mad)$/.test(name) && nodesOf(node["return_type"]).some(({ id }) => id === "DECIMAL"))
     return "DuckDB would cut a median or a percentile of decimals to the digits of its column. Cast the column, as in price::double precision."
   if (/^(%|mod)$/.test(name) && node["children"].every((operand: Node) => isMadeDouble(operand, syntax)))

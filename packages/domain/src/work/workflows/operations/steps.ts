@@ -29,7 +29,7 @@ import type { Probe } from "../run/DataWaits.ts"
 import { allowsWork } from "../run/nextMove.ts"
 import type { StepState, Wait, Work } from "../run/Wait.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
-import { type Entry, type Outcome } from "../stored/entries.ts"
+import { type Entry, isTimer, labelOf, type Outcome } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
 import { encodeExit } from "../stored/outcomes.ts"
 
@@ -265,6 +265,11 @@ export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: 
       exit: yield* insideTransaction(activity, attempt, Context.get(context, CurrentStep))
     })
   const name = keyOf(run, activity.name, attempt)
+  // Effect makes an activity of a short sleep. Inside a step it needs no entry, and so no name of its own.
+  if (isTimer(activity.name) && Context.get(context, CurrentStep) !== undefined) {
+    yield* run.patches.admit(labelOf("step", name))
+    return new Workflow.Complete({ exit: yield* Effect.exit(activity.execute) })
+  }
   const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
   return new Workflow.Complete({ exit })
 })
