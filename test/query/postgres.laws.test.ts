@@ -231,7 +231,7 @@ onPostgres("beside PostgreSQL", ({ url }) => {
     const compare = await bothWithOrders(url())
     for (const zone of ["America/New_York", "Asia/Kolkata"]) {
       const refusals = await compare(questions, zone, comparable)
-      expect([...refusals.keys()]).toEqual(questions.filter((sql) => /to_char|\/ 0/.test(sql)))
+      expect([...refusals.keys()]).toEqual(questions.filter((sql) => /to_char|n \/ 0/.test(sql)))
     }
   })
 
