@@ -1,7 +1,12 @@
 /** What `layer` of a class with a directory runs: opens the tenants that the directory has. */
 import * as Effect from "effect/Effect"
+import type * as LayerMap from "effect/LayerMap"
 import * as Scope from "effect/Scope"
 import { wholeOption } from "../backend/input/numbers.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Store } from "../stm/store/Store.ts"
+import { FailedOpenings } from "./FailedOpenings.ts"
+import { awaitRefusal } from "./marker.ts"
 import type { DirectoryOptions } from "./Namespaces.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import type { TenantStores } from "./TenantStores.ts"
@@ -13,16 +18,28 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   stores: TenantStores<E, R, D>,
   options: DirectoryOptions<D, E, R, S, E2, R2>
 ) {
+  type Tenants = LayerMap.LayerMap<string, Store | S, E | E2 | StoreError>
   const { wakeUps } = stores.directory
   const { maxWoken = options.layer === undefined ? 0 : defaultMaxWoken } = options
   const hasWorkers = wholeOption("maxWoken of Namespaces", maxWoken) > 0
+  const failures = new FailedOpenings<E | E2 | StoreError>()
+  const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
+  let map: Tenants
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
-    const tenant = yield* stores.directory.find(name)
-    const store = yield* stores.open(tenant, scope)
-    const build = buildLayer(options.layer, name, store, scope)
-    return yield* Scope.provide(withWakeUp(wakeUps, { hasWorkers, name, store }, build), scope)
+    // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count at once.
+    const tenant = yield* Effect.tapError(stores.directory.find(name), () => endBackoff(name))
+    const opening = Effect.gen(function* () {
+      const store = yield* stores.open(tenant, scope)
+      // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
+      const forget = Effect.forkDetach(map.invalidate(name))
+      yield* Effect.forkIn(Effect.andThen(awaitRefusal(store, tenant), forget), scope)
+      const build = buildLayer(options.layer, name, store, scope)
+      return yield* Scope.provide(withWakeUp(wakeUps, { hasWorkers, name, store }, build), scope)
+    })
+    return yield* failures.attempt(name, opening)
   })
-  const tenants = yield* openTenants(open, options.idleTimeToLive)
-  if (hasWorkers) yield* takeWakeUps(wakeUps, tenants, maxWoken)
-  return tenants
+  map = yield* openTenants(open, options.idleTimeToLive)
+  if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
+  const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
+  return { ...map, invalidate } satisfies Tenants as Tenants
 })
