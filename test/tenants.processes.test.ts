@@ -1,16 +1,16 @@
 /**
  * Runs the application of `docs/guide/tenants.md` on PostgreSQL in two processes, and kills one. The short form has 8
- * tenants, `WEFT_SCALE=full` has 200.
+ * tenants, `WEFT_SCALE=full` has 1,000.
  */
 import { fork } from "node:child_process"
 import { once } from "node:events"
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "@effect/vitest"
-import { Effect, Schedule, Schema, Stream } from "effect"
+import { Effect, Layer, Schedule, Schema, Stream } from "effect"
 import { SignJWT } from "jose"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
-import { DJobs, DMap, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, Namespaces, Store, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Api } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
@@ -19,25 +19,16 @@ import { query } from "../packages/backends/test/services/postgres.ts"
 import { blocksOf } from "../scripts/docs/blocks.ts"
 import { root } from "../scripts/files.ts"
 
-const names = Array.from({ length: isFullScale ? 200 : 8 }, (_, index) => `t${index}`)
+const names = Array.from({ length: isFullScale ? 1_000 : 8 }, (_, index) => `t${index}`)
 const secret = "known only to this test"
 
-/**
- * The guide's times, and those of the test.
- *
- * Two cores can't keep 200 tenants open in two processes, nor open them all every few seconds. So at full size, a tenant
- * stays open just long enough to find a dead process, and its repeating wake-up comes only at the end.
- */
-const shortened = {
-  '"1 hour"': isFullScale ? '"1 hour"' : '"4 seconds"',
-  '"1 day"': '"5 seconds"',
-  '"2 minutes"': `"${isFullScale ? 14 : 2} seconds"`
-}
+/** The guide's times, and those of the test. At full size, only the workflow's sleep differs. */
+const shortened = { '"1 day"': '"5 seconds"', ...(!isFullScale && { '"2 minutes"': '"2 seconds"' }) }
 
-/** Takes the place of the guide's last block: signs up the tenants that it is given, and tells its port. */
+/** Takes the place of the guide's last block: creates the tenants that it is given, and tells its port. */
 const main = `
 await Effect.gen(function* () {
-  yield* Effect.forEach(process.argv.slice(2), signUp)
+  yield* Effect.forEach(process.argv.slice(2), Tenants.create, { concurrency: 4 })
   process.on("disconnect", () => process.exit()).send((yield* HttpServer.HttpServer).address.port)
   yield* Effect.never
 }).pipe(Effect.provide(server), Effect.runPromise)`
@@ -70,7 +61,6 @@ const start = Effect.fnUntraced(function* (program: string, url: string, signUps
 const Order = Schema.Struct({ item: Schema.String, isConfirmed: Schema.Boolean, isShipped: Schema.Boolean })
 const orders = DMap.make("orders", { key: Schema.String, value: Order })
 const confirmations = DJobs.make("confirmations", { value: Schema.String })
-const wakeUps = DJobs.make("wakeUps", { value: Schema.String })
 const api = {
   place: Api.fn("place", { payload: { id: Schema.String, item: Schema.String }, success: Schema.Void }),
   list: Api.query("list", { payload: {}, success: Schema.Array(Order) })
@@ -96,8 +86,13 @@ const forAll = <A, E, R>(each: (tenant: string, index: number) => Effect.Effect<
   Effect.forEach(names, each, { concurrency: 4, discard: true })
 
 onPostgres("the guide's application for many tenants", ({ url }) => {
-  const inStore = (namespace: string) => Effect.provide(Store.layer(PostgresBackend.layer({ url: url(), namespace })))
-  const inStoreOf = (tenant: string) => inStore(`tenant-${tenant}`)
+  const backendOf = (namespace: string) => PostgresBackend.layer({ url: url(), namespace })
+  class Shared extends Store.named<Shared>()("shared") {}
+  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+    directory: Shared,
+    backend: (tenant) => backendOf(`tenant-${tenant}`)
+  }) {}
+  const withoutWorkers = Layer.suspend(() => Layer.provideMerge(Tenants.layer, Shared.layer(backendOf("shared"))))
 
   it.live(
     "keeps tenants apart, and finishes the work of closed tenants after a kill",
@@ -146,29 +141,24 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
           )(Effect.andThen(place(tenant, "2"), index === names.length / 2 ? doomed.kill : Effect.void))
         )
 
-        // No page connects from here on. This job has no wake-up of its own, and is due after all those.
+        // No page connects from here on. This process has no workers, and its job is due after the workflows.
         const late = { item: "late", isConfirmed: false, isShipped: true }
-        yield* forAll((tenant) =>
-          inStoreOf(tenant)(
-            Tx.transact(Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "15 seconds" })))
-          )
+        const addLate = Tx.transact(
+          Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "8 seconds" }))
         )
-        // The repeating wake-ups come early, five in a second.
-        const wakeSoon = (tenant: string, index: number) =>
-          wakeUps.repeat(tenant, "2 minutes", tenant, { start: new Date(Date.now() + 15_000 + 200 * index) })
-        if (isFullScale) yield* inStore("shared")(forAll(wakeSoon))
+        yield* forAll((tenant) => Effect.provide(addLate, Tenants.get(tenant)))
         const finished = Tx.transact(
           Effect.tap(orders.values(), (all) => Tx.check(all.every((order) => order.isConfirmed && order.isShipped)))
         )
         yield* forAll((tenant) =>
-          Effect.map(inStoreOf(tenant)(finished), (all) =>
+          Effect.map(Effect.provide(finished, Tenants.store(tenant)), (all) =>
             assert.deepStrictEqual(
               all.map(({ item }) => item),
               [`1 of ${tenant}`, `2 of ${tenant}`, "late"]
             )
           )
         )
-      }),
-    isFullScale ? 900_000 : undefined
+      }).pipe(Effect.provide(withoutWorkers)),
+    isFullScale ? 3_600_000 : undefined
   )
 })

@@ -24,7 +24,7 @@ import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
 /** Stuck jobs are tried again after the time for which they have been stuck, but at least this many milliseconds. */
 const minStuckMillis = 60_000
 
-/** Jobs that are stuck for 40 days are not tried again. That outlasts a rate limit by the month. */
+/** Jobs that were stuck for 40 days at a try get no further one. That outlasts a rate limit by the month. */
 const maxStuckMillis = 40 * 86_400_000
 
 /** A workflow that waits for a signal is a job that is delayed for ever. Any time beyond 100 years counts as that. */
