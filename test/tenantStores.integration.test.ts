@@ -4,7 +4,7 @@ import { createServer } from "node:http"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
-import { Deferred, Effect, Fiber, Layer, Schema, Stream } from "effect"
+import { Deferred, Effect, Fiber, Layer, Redacted, Schema, Stream } from "effect"
 import { HttpRouter, HttpServer, HttpServerResponse } from "effect/http"
 import { afterAll, describe, expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
@@ -124,14 +124,18 @@ test("the open page of a removed tenant gets a final error, and its server write
     backend,
     layer: Layer.merge(
       StoreServer.layerRoute({ open, list }, { path: "/:tenant/weft", allowAnyone: true }),
-      Page.routes({ path: "/acme/page", token: "a token that is long enough for the page" })
+      Page.routes({ path: "/acme/page", token: Redacted.make("a token that is long enough for the page") })
     ).pipe(Layer.provideMerge(HttpRouter.layer))
   }) {}
   const serve = Effect.flatMap(HttpRouter.params, ({ tenant = "" }) =>
-    HttpRouter.HttpRouter.use((router) => router.asHttpEffect()).pipe(
-      Effect.provide(Tenants.get(tenant)),
-      Effect.catchReason("StoreError", "Denied", () => Effect.succeed(HttpServerResponse.empty({ status: 404 })))
-    )
+    Effect.matchEffect(Tenants.contextEffect(tenant), {
+      onFailure: () => Effect.succeed(HttpServerResponse.empty({ status: 404 })),
+      onSuccess: (services) =>
+        Effect.provideContext(
+          HttpRouter.HttpRouter.use((router) => router.asHttpEffect()),
+          services
+        )
+    })
   )
   const server = HttpRouter.serve(HttpRouter.add("*", "/:tenant/*", serve), { disableLogger: true }).pipe(
     Layer.provideMerge([NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 }), Tenants.layer])

@@ -41,7 +41,8 @@ export const others: Record<string, string> = {
     DPriorityQueue.migration DQueue.make DQueue.migration DRef.make DRef.migration DSet.make
     DTopic.make DTopic.migration FenceVerifier.make
     FileBackend.defaultCacheBytes FileBackend.defaultPageBytes FileBackend.layer FileBackend.layerConfig
-    FileBackend.make InprocBackend.layer InprocBackend.make InprocBackend.of JobThreads.handler Key.StampSchema
+    FileBackend.make InprocBackend.byName InprocBackend.layer InprocBackend.make InprocBackend.of
+    JobThreads.handler Key.StampSchema MemoryBackend.byName
     Live.client Live.clientOf LocalLock.make LocalLock.maxWaiters LocalTupleSpace.make Lock.make Lock.read
     Lock.render Lock.request Lock.write Locks.make Locks.table LogStorage.defaultStorageLimits LogStorage.isFinal
     LogStorage.reasonOf LogStorage.succeeded Login.make Members.make MemoryBackend.layer MemoryBackend.make

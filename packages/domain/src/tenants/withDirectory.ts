@@ -1,36 +1,39 @@
 /** What `layer` of a class with a directory runs: opens the tenants that the directory has. */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as LayerMap from "effect/LayerMap"
 import type * as Scope from "effect/Scope"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { LayerOption } from "../stm/store/buildOnStore.ts"
 import type { Store } from "../stm/store/Store.ts"
 import { FailedOpenings } from "./FailedOpenings.ts"
 import { awaitRefusal } from "./marker.ts"
-import type { Options } from "./Namespaces.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import type { TenantStores } from "./TenantStores.ts"
 
 export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   stores: TenantStores<E, R, D>,
-  options: Options<string, E, R, S, E2, R2>
+  options: {
+    readonly layer?: LayerOption<string, S, E2, R2> | undefined
+    readonly idleTimeToLive?: Duration.Input | undefined
+  }
 ) {
   type Tenants = LayerMap.LayerMap<string, Store | S, E | E2 | StoreError>
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
-  let map: Tenants
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
     // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count at once.
     const tenant = yield* Effect.tapError(stores.directory.find(name), () => endBackoff(name))
     const opening = Effect.gen(function* () {
       const store = yield* stores.open(tenant, scope)
       // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
-      const forget = Effect.forkDetach(map.invalidate(name))
+      const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
       yield* Effect.forkIn(Effect.andThen(awaitRefusal(store, tenant), forget), scope)
       return yield* buildLayer(options.layer, name, store, scope)
     })
     return yield* failures.attempt(name, opening)
   })
-  map = yield* openTenants(open, options.idleTimeToLive)
+  const map: Tenants = yield* openTenants(open, options.idleTimeToLive)
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants
 })
