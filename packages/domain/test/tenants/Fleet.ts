@@ -6,7 +6,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { Namespaces, Store } from "../../src/index.ts"
 import { WakeUps } from "../../src/tenants/WakeUps.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { remote } from "../support/FarStore.ts"
+import { remote, send } from "../support/FarStore.ts"
 import { withoutReports } from "../support/withoutReports.ts"
 
 export class Shared extends Store.named<Shared>()("shared") {}
@@ -46,8 +46,12 @@ export class Fleet {
         return this.down.has(name) || cutOff.has(name) ? Effect.fail(unavailable("It is down.")) : Effect.void
       })
       const there = Effect.all([Effect.sleep(1), runs.await, reach], { discard: true })
-      const far = remote(this.server(name), { there, back: runs.await })
-      return Layer.succeed(Backend, { ...far, changes: (asked) => Stream.tap(far.changes(asked), () => runs.await) })
+      const [server, route] = [this.server(name), { there, back: runs.await }]
+      return Layer.succeed(Backend, {
+        ...remote(server, route),
+        raiseEpoch: (above) => send(() => server.raiseEpoch!(above), route),
+        changes: (asked) => Stream.tap(server.changes(asked), () => runs.await)
+      })
     }
     const noteOpen = (name: string) =>
       Effect.acquireRelease(

@@ -1,5 +1,5 @@
 /** Creates, uses and removes tenants in three processes, with kills, pauses and outages of the directory. */
-import { Effect, Fiber, Layer, Schema, Stream } from "effect"
+import { Effect, Fiber, Layer, Schedule, Schema, Stream } from "effect"
 import { afterAll, expect, it } from "vitest"
 import { DJobs, DSet, Sessions, Tx } from "../../src/index.ts"
 import { Directory } from "../../src/tenants/Directory.ts"
@@ -24,7 +24,7 @@ const situations = new Situations([
 ])
 afterAll(() => situations.assertAllReached())
 
-const leaseMillis = 60_000
+const leaseMillis = 120_000
 
 /** The keys of a store, and the version of each. */
 const cellsOf = (fleet: Fleet, name: string) =>
@@ -74,7 +74,9 @@ class World {
   /** Runs a command in whichever process is the second, until one such process has seen it succeed. */
   private untilDone(command: (process: Process) => Effect.Effect<unknown, unknown, any>) {
     const once = Effect.suspend(() => this.processes[1]!.run(command(this.processes[1]!)))
-    return Effect.eventually(Effect.tapError(Effect.timeout(once, "1 minute"), () => Effect.sleep("10 seconds")))
+    // A process that is killed may never let go of its caller.
+    const attempt = Effect.flatMap(Effect.forkDetach(once), (fiber) => Effect.timeout(Fiber.join(fiber), "1 minute"))
+    return Effect.retry(attempt, { schedule: Schedule.spaced("10 seconds"), times: 40 })
   }
 
   readonly create = () => {
@@ -97,13 +99,14 @@ class World {
       Effect.andThen(pending.add(job.id), jobs.add(job, { delay: this.prng.pick([0, 40_000, 600_000]) }))
     )
     const note = () => situations.note("a tenant is used while the directory is down", this.fleet.down.has(directory))
-    const visit = Effect.andThen(Effect.map(add, note), Effect.delay(add, this.prng.below(60_000)))
+    const visit = Effect.andThen(add, Effect.map(Effect.delay(add, this.prng.below(60_000)), note))
     return Effect.forkScoped(process.use(name, visit))
   }
 
   readonly remove = () => {
     if (this.alive.size < 3) return Effect.void
-    const name = this.prng.pick([...this.alive])
+    const open = [...this.alive].filter((name) => this.processes.some(({ seen }) => seen.open.has(name)))
+    const name = this.prng.pick(open.length > 0 ? open : [...this.alive])
     this.alive.delete(name)
     situations.note(
       "a tenant is removed while it is open",
@@ -131,7 +134,10 @@ class World {
   }
 
   readonly pause = () => {
-    const [process, millis] = [this.prng.pick(this.processes), this.prng.pick([5_000, 3 * leaseMillis])]
+    const [process, millis] = [
+      this.prng.pick(this.processes),
+      this.prng.pick([5_000, 2 * leaseMillis, 3 * leaseMillis])
+    ]
     if (this.paused.has(process)) return Effect.void
     this.paused.add(process)
     situations.note(
@@ -143,12 +149,28 @@ class World {
 
   readonly outage = () => {
     this.fleet.down.add(directory)
-    return this.fork(Effect.map(Effect.sleep(this.prng.pick([10_000, 2 * leaseMillis])), () => this.fleet.down.clear()))
+    return this.fork(Effect.map(Effect.sleep(this.prng.pick([30_000, 2 * leaseMillis])), () => this.fleet.down.clear()))
   }
 
   readonly step = Effect.gen({ self: this }, function* () {
     const { create, kill, outage, pause, remove, use } = this
-    yield* this.prng.pick([create, create, use, use, use, use, use, use, remove, kill, pause, outage])()
+    const useAndOutage = () => Effect.andThen(use(), Effect.delay(Effect.suspend(outage), 100))
+    const pauseAndRemove = () => Effect.andThen(pause(), remove)
+    yield* this.prng.pick([
+      create,
+      use,
+      use,
+      use,
+      use,
+      use,
+      use,
+      remove,
+      kill,
+      kill,
+      pause,
+      pauseAndRemove,
+      useAndOutage
+    ])()
     yield* Effect.sleep(this.prng.pick([1, 10, 1_000, 30_000]))
   })
 }
@@ -156,8 +178,9 @@ class World {
 const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
   const world = new World(fleet, seed)
   for (const index of [0, 1, 2]) yield* world.start(index)
-  yield* Effect.all([world.create(), world.create(), world.create(), Effect.sleep("1 second")])
-  for (let i = 0; i < 60; i++) yield* world.step
+  for (let i = 0; i < 5; i++) yield* world.create()
+  yield* Effect.sleep("1 second")
+  for (let i = 0; i < 30; i++) yield* world.step
   yield* Fiber.joinAll(world.background)
 
   // No caller comes any more. The second wake-up after a lost lease takes an hour.
