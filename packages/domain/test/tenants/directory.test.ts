@@ -227,6 +227,18 @@ describe("remove", () => {
       expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a"])
     }))
 
+  test("goes on if a second call overtakes it", () =>
+    Effect.gen(function* () {
+      const store = MemoryBackend.make()
+      const Tenants = classOn(() => wrapped(store, (call) => call))
+      const second = Effect.provideService(Tenants.remove("a"), Shared, yield* Shared)
+      yield* Tenants.create("a")
+      const Slow = classOn(() =>
+        wrapped(store, (call, kind) => (kind === "raiseEpoch" ? Effect.andThen(second, call) : call))
+      )
+      yield* Slow.remove("a")
+    }))
+
   test("says that data may remain if it fails in the middle", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
