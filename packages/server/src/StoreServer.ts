@@ -13,6 +13,7 @@ import type { Server } from "node:http"
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
@@ -37,7 +38,7 @@ import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRefusals } from "./auth/withRefusals.ts"
 import { withRights } from "./auth/withRights.ts"
 import type { Check, Services } from "./collections/kinds.ts"
-import { planOf } from "./collections/plan.ts"
+import { type Plan, planOf } from "./collections/plan.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
 import { CatalogRpcs } from "./protocol/CatalogRpcs.ts"
 import { defaultPort } from "./protocol/connection/address.ts"
@@ -82,6 +83,8 @@ export interface Options extends ListenOptions, WorkLimits {
 
 /** The RPCs that every server has: those of the raw store, of the members of a Raft cluster, and of the catalog. */
 const raw = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
+/** Memoized, so that the servers of all tenants share these RPCs. */
+const withRawCalls = memoize((group: Plan["group"]) => raw.middleware(RawStoreGuard).merge(group))
 const layerRawHandlers = () =>
   Layer.fresh(Layer.mergeAll(layerStoreHandlers, layerMemberHandlers, layerCatalogHandlers))
 
@@ -240,7 +243,7 @@ const serveApi = Effect.fnUntraced(function* <C extends Readonly<Record<string, 
   const typed = layerTypedHandlers<C>(collections, options)
   const handlers = yield* Layer.build(Layer.mergeAll(layerRawHandlers(), Layer.fresh(layerRawStoreGuard), typed))
   const server = yield* accept(options, options)
-  yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
+  yield* serveGroup(withRawCalls(group), server, {
     // The cast is right, because these are the handlers of the two merged groups.
     handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,

@@ -4,6 +4,7 @@
  * an unreadable response as a defect. Callers get a typed error instead.
  */
 import type * as Cause from "effect/Cause"
+import { memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import { RetriesExhausted, TransactionTimeout } from "@weft/domain/internal/client"
 import { denied } from "@weft/domain/internal/errors"
@@ -48,9 +49,18 @@ const commonFailures = [
   TransactionTimeout
 ]
 
-/** All that a call can fail with. `error`: the errors that its operation declares. */
+const undeclared = /* @__PURE__ */ wire<unknown>(/* @__PURE__ */ Schema.Union(commonFailures))
+
+const withDeclared = /* @__PURE__ */ memoize((error: Schema.Constraint) =>
+  wire<unknown>(Schema.Union([...commonFailures, wire(error)]))
+)
+
+/**
+ * All that a call can fail with. `error`: the errors that its operation declares. The same `error` gives the same
+ * Schema, so that all operations and servers share its codecs.
+ */
 export const failuresOf = (error: Schema.Constraint | undefined) =>
-  wire<unknown>(Schema.Union(error === undefined ? commonFailures : [...commonFailures, wire(error)]))
+  error === undefined ? undeclared : withDeclared(error)
 
 /** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {

@@ -21,6 +21,7 @@ import { feed, select, withProgress } from "@weft/domain/core/machine/MachineRea
 import { WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
 import { closedError } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { sharedLogReads } from "./sharedLogReads.ts"
 import { SparseLog } from "./SparseLog.ts"
 
 /** A subscription outlasts its last stream by this time, in milliseconds. The next stream may then need no call. */
@@ -133,6 +134,7 @@ const changesOf = (page: LogPage, { from, request }: Cursor): ReadonlyArray<Chan
 class Follower implements Listener {
   readonly subscriptions = new Set<Subscription>()
   private readonly source: ChangeSource
+  private readonly readForStream: ChangeSource["readLog"]
   private readonly onLost: () => void
   /** `undefined` until a stream has read the log. */
   private log: SparseLog | undefined
@@ -156,6 +158,7 @@ class Follower implements Listener {
 
   constructor(source: ChangeSource, onLost: () => void) {
     this.source = source
+    this.readForStream = sharedLogReads((from, interests) => source.readLog(from, interests))
     this.onLost = onLost
   }
 
@@ -191,7 +194,7 @@ class Follower implements Listener {
       // The stream can be served from memory if `log` has the commits after `from`, or will reach `from` soon.
       const isKnown = log !== undefined && (log.remembers(from) || (from > log.version && from <= this.storeVersion))
       if (!isKnown || own.some(({ since }) => from < since)) {
-        return Effect.flatMap(this.source.readLog(from, own), (page) => {
+        return Effect.flatMap(this.readForStream(from, own), (page) => {
           this.begin(own, page)
           cursor.hasStarted = true
           const found = changesOf(page, cursor)

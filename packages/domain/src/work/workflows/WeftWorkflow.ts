@@ -226,23 +226,23 @@ const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["exe
       : awaitChild(run, workflow, child, payload)
   })
 
-const makeShared = Effect.fnUntraced(function* (options: Options) {
-  const {
-    maxActive,
-    maxJournalBytes = 16 * 2 ** 20,
-    maxJournalEntries = 10_000,
-    rateLimit,
-    settleTime = "5 minutes"
-  } = options
+/** The handles of an engine's collections. Like all handles, they belong to no store. */
+type Handles = Pick<Shared, "dataWaits" | "executions">
+
+const makeHandles = ({ maxActive, name = "workflow", rateLimit }: Options): Handles => {
+  const executions = new Executions(name, { maxActive, rateLimit })
+  return { executions, dataWaits: new DataWaits(executions) }
+}
+
+const makeShared = Effect.fnUntraced(function* (options: Options, handles: Handles) {
+  const { maxJournalBytes = 16 * 2 ** 20, maxJournalEntries = 10_000, settleTime = "5 minutes" } = options
   wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
   wholeOption("maxJournalBytes of WeftWorkflow", maxJournalBytes, 1)
-  const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
   const recognizer = new Recognizer()
   yield* recognizer.learnCopyOf(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }))
   return {
     store: yield* Store,
-    executions,
-    dataWaits: new DataWaits(executions),
+    ...handles,
     recognizer,
     maxJournalEntries,
     maxJournalBytes,
@@ -253,12 +253,12 @@ const makeShared = Effect.fnUntraced(function* (options: Options) {
 
 type ForRuns = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
 
-const make = Effect.fnUntraced(function* (options: Options) {
+const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const { concurrency = 100, grace, keep = "30 days" } = options
   const keepMillis = millisOption("keep of WeftWorkflow", keep)
   if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
   wholeOption("concurrency of WeftWorkflow", concurrency, 1)
-  const [shared, scope] = [yield* makeShared(options), yield* Effect.scope]
+  const [shared, scope] = [yield* makeShared(options, handles), yield* Effect.scope]
   const { dataWaits, executions, store } = shared
   const closed = Deferred.makeUnsafe<never>()
   yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
@@ -327,9 +327,13 @@ const make = Effect.fnUntraced(function* (options: Options) {
 /**
  * Provides Effect's `WorkflowEngine`. A process runs the workflows whose `toLayer` it has. Without any, it can still start
  * executions, send signals and wait for results.
+ *
+ * - Cost: a Layer builds the codecs of its collections once, about 150 KiB. So use the same Layer for all tenants.
  */
-export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> =>
-  Layer.effectContext(make(options))
+export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> => {
+  let handles: Handles | undefined
+  return Layer.effectContext(Effect.suspend(() => make(options, (handles ??= makeHandles(options)))))
+}
 
 /**
  * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of

@@ -4,6 +4,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Predicate from "effect/Predicate"
 import type * as Rpc from "effect/rpc/Rpc"
@@ -78,6 +79,16 @@ const withoutParseErrors = (serialization: RpcSerialization["Service"]): RpcSeri
   }
 })
 
+/**
+ * Returns an effect that waits for the result of `start`, which runs when that is first needed. It runs in a fiber of
+ * the scope, so it gets no service of the connection that has asked first, and does not end with that connection.
+ */
+const onDemand = Effect.fnUntraced(function* <A>(start: Effect.Effect<A>) {
+  const isNeeded = Latch.makeUnsafe()
+  const fiber = yield* Effect.forkScoped(Effect.andThen(isNeeded.await, start))
+  return Effect.andThen(isNeeded.open, Fiber.join(fiber))
+})
+
 /** Runs until the scope ends. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
@@ -93,8 +104,9 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   }
 ) {
   const calls = yield* Effect.acquireRelease(Scope.make("parallel"), closeInTime)
-  // An `RpcServer` has only one format, so this starts two. Each gets a fake `SocketServer`, which only captures the
-  // function that handles a connection. The real server below passes each connection to the right one.
+  // An `RpcServer` has only one format, so there are two. Each starts with its first connection, because most servers
+  // of tenants have none. It gets a fake `SocketServer`, which only captures the function that handles a connection.
+  // The real server below passes each connection to the right one.
   const start = Effect.fnUntraced(function* (
     serialization: Layer.Layer<RpcSerialization>,
     onRequest?: ReturnType<typeof counting>
@@ -118,8 +130,8 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
-  const [binary, json] = [yield* start(layerSerialization), yield* start(layerJsonLines, counting(group))]
-  yield* Effect.forkScoped(
-    server.run((socket) => Effect.flatMap(WebSocketStream, (stream) => (stream === undefined ? binary : json)(socket)))
-  )
+  const binary = yield* onDemand(start(layerSerialization))
+  const json = yield* onDemand(start(layerJsonLines, counting(group)))
+  const serve = Effect.flatMap(WebSocketStream, (stream) => (stream === undefined ? binary : json))
+  yield* Effect.forkScoped(server.run((socket) => Effect.flatMap(serve, (handler) => handler(socket))))
 })
