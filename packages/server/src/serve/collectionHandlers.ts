@@ -291,7 +291,11 @@ export const layerTypedHandlers = <const C extends Readonly<Record<string, unkno
     return served.flatMap(([tag, member]) =>
       Object.entries(member.table).map(([name, operation]) => {
         const label = `${tag}.${name}`
-        return [label, handlerOf(guard, others, label, member, operation)] as const
+        // A server of a tenant has dozens of operations for each member, so it makes a handler at its first call.
+        let handler: ReturnType<typeof handlerOf> | undefined
+        const handle = (payload: unknown, call: Request) =>
+          (handler ??= handlerOf(guard, others, label, member, operation))(payload, call)
+        return [label, handle] as const
       })
     )
   })

@@ -112,6 +112,11 @@ const tooManyWait = () =>
     { limit: "maxWaitingMutations", max: maxWaitingMutations, actual: maxWaitingMutations + 1 }
   )
 
+const progressSchemas = {
+  payload: { pipeline: Name },
+  success: Schema.Struct({ last: Schema.Int, waiting: Schema.Array(Schema.Int) })
+}
+
 /** The live query by which a page learns which of its mutations a snapshot includes. */
 export const progressQuery = (
   store: StoreKey<any>,
@@ -119,8 +124,7 @@ export const progressQuery = (
 ): QueryBody<any, Progress, never> => ({
   name: `${reserved}mutations`,
   partitionOf,
-  payload: { pipeline: Name },
-  success: Schema.Struct({ last: Schema.Int, waiting: Schema.Array(Schema.Int) }),
+  ...progressSchemas,
   body: ({ pipeline }: { readonly pipeline: string }) =>
     Effect.flatMap(visibleCaller, ({ user }) =>
       Effect.map(readEntry(store, user, pipeline), ({ last, waiting }) => ({ last, waiting }))

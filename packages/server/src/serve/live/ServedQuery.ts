@@ -3,6 +3,7 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { readOnly } from "@weft/domain/internal"
@@ -46,6 +47,11 @@ export const failureText: (error: unknown) => Effect.Effect<ResultText> = encode
   failuresOf(undefined)
 )
 
+/** Memoized, so that the servers of all tenants share the codec of a payload. */
+const decoderOf = memoize((payload: Schema.Struct.Fields) =>
+  Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(payload, true)))
+)
+
 export class ServedQuery {
   /** For logs and errors. */
   readonly label: string
@@ -72,7 +78,7 @@ export class ServedQuery {
     this.lifetimeMillis = query.lifetimeMillis
     this.query = query
     this.failForCaller = failForCaller(this.label)
-    const decode = Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(query.payload, true)))
+    const decode = decoderOf(query.payload)
     this.decode = (json) =>
       Effect.matchEffect(decode(json), {
         onFailure: (error) => protocolError(this.label, error),
