@@ -3,8 +3,9 @@
  * collection, an election or a barrier. It is the cell `(null, "due", time, ...subject)`, whose value does not matter.
  */
 import type { Range } from "./commits/Commit.ts"
-import type { Key } from "./keys/Key.ts"
+import { type Key, prefixEnd } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
+import { decodePart } from "./keys/KeyDecode.ts"
 import { shared } from "./SystemKeys.ts"
 
 /** A reminder is at least this late, in milliseconds. So a process that has the handle usually comes first. */
@@ -19,6 +20,12 @@ export const keyOf = (millis: number, subject: Key): Key => shared.reminders + e
 
 /** Returns the key with which all cells of a reminder's subject begin. */
 export const subjectOf = (key: Key): Key => key.slice(subjectStart)
+
+/** Returns the time of a reminder, in milliseconds since 1970. */
+export const timeOf = (key: Key): number => decodePart(key, shared.reminders.length).part as number
+
+/** The reminder that is due first. */
+export const first: Range = { start: shared.reminders, end: prefixEnd(shared.reminders), limit: 1 }
 
 /** The reminders whose time has come, the oldest first. */
 export const dueAt = (nowMillis: number, limit: number): Range => ({

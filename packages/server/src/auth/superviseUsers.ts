@@ -28,7 +28,9 @@ const pageSize = 256
 /** Backoff after a failure of the store, in milliseconds. */
 const retryMillis = 250
 
-const keepSession = Effect.flatMap(Sessions.current(Store), ({ lost }) => Effect.ignore(lost))
+const keepSession = Effect.flatMap(Sessions.current(Store), ({ lost, pin }) =>
+  Effect.acquireUseRelease(Effect.sync(pin), () => Effect.ignore(lost), Effect.sync)
+)
 
 /** Ends the sessions with an action that their user could not store now. */
 const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Rights>) {

@@ -74,6 +74,8 @@ export abstract class SessionEnd {
   readonly #idle: Deferred.Deferred<void> = Deferred.makeUnsafe()
   readonly #lostListeners = new Set<() => void>()
   #lost = false
+  #pins = 0
+  #wasUsed = true
 
   constructor(id: string) {
     this.id = id
@@ -96,8 +98,38 @@ export abstract class SessionEnd {
     else this.#lostListeners.add(listener)
     return () => {
       this.#lostListeners.delete(listener)
+      this.noteUse()
       this.#noteIdle()
     }
+  }
+
+  /** Keeps the session from closing for want of use, until the returned function is called, which must happen once. */
+  readonly pin = (): (() => void) => {
+    this.#pins++
+    return () => {
+      this.#pins--
+      this.noteUse()
+    }
+  }
+
+  noteUse(): void {
+    this.#wasUsed = true
+  }
+
+  /** Whether the session has a pin or a listener, or was used since `untilUnused` last looked. */
+  isInUse(): boolean {
+    return this.#wasUsed || this.#pins > 0 || this.#lostListeners.size > 0
+  }
+
+  /** Waits until the session has not been in use for a lease. That is noticed up to half a lease late. */
+  untilUnused(leaseMillis: number): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      for (let unusedHalves = 0; unusedHalves < 2;) {
+        this.#wasUsed = false
+        yield* Effect.sleep(leaseMillis / 2)
+        unusedHalves = this.isInUse() ? 0 : unusedHalves + 1
+      }
+    })
   }
 
   /** Runs work that is interrupted if the session ends. */

@@ -7,13 +7,20 @@
  * short-lived process may end before its first tick. So a process also reads them when it closes its store, or finds a
  * lock taken. It then waits only for the sessions that are suspect, to see whether they are dead (`suspects.ts`).
  *
+ * A process that waits for work needs no session, but must still take over from the dead. It is *on call*: one
+ * transaction waits, without a timer, until the store has a session or a leftover, and then starts the ticks. Watching
+ * writes nothing, so two processes on call don't keep each other awake.
+ *
  * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import type * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
+import { isOutage } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { isTestClock, monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { inBackground } from "../../backend/time/timers.ts"
@@ -29,7 +36,8 @@ import { closeMillis } from "../../stm/client/DueWork.ts"
 import { handlingReminders } from "../expiry/reminders.ts"
 import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
-import type { TxView } from "../../stm/kernel/TxView.ts"
+import { retry, type TxView } from "../../stm/kernel/TxView.ts"
+import * as Operation from "../../stm/run/Operation.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import { leaseOf } from "./sessionContext.ts"
 import { Lease } from "./SessionEnd.ts"
@@ -85,6 +93,15 @@ class SessionWatch {
   private running: { readonly leaseMillis: number } | undefined
   private last: Look | undefined
   private hasSearched = false
+  private readonly hasNoTicks = Latch.makeUnsafe(true)
+  /** How many callers run `onCall`, and the one fiber that waits for all of them. */
+  private callers = 0
+  private waiter: Fiber.Fiber<unknown> | undefined
+  /**
+   * The monotonic time before which a leftover does not start the ticks. A leftover that this process can't handle stays,
+   * and would otherwise start them again at once.
+   */
+  private nextSearchMillis = Number.NEGATIVE_INFINITY
 
   constructor(engine: Engine, store: StoreKey<any>) {
     this.engine = engine
@@ -107,6 +124,40 @@ class SessionWatch {
     if (this.running !== undefined) return
     const lease = leaseOf(Context.get(this.engine.context, Lease), undefined)
     this.start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
+  }
+
+  /** Keeps this process on call until it is interrupted. Any number of callers share one wait. */
+  readonly onCall: Effect.Effect<never> = Effect.clockWith((clock) =>
+    Effect.callback<never>(() => {
+      if (this.callers++ === 0) {
+        const context = Context.add(this.engine.context, Clock.Clock, clock)
+        this.waiter = this.engine.forkWith(context, inBackground(this.provided(this.tickWhenNeeded(clock))))
+      }
+      return Effect.sync(() => {
+        if (--this.callers === 0) this.waiter?.interruptUnsafe()
+      })
+    })
+  )
+
+  private tickWhenNeeded(clock: Clock.Clock): Effect.Effect<never, never, any> {
+    const untilNeeded = Operation.make(this.store, "session.onCall", (tx) => {
+      const { user } = this.engine
+      const [session, action] = [exists, cleanup].map((prefix) => ({ ...Cells.rangeOf(prefix, user), limit: 1 }))
+      const reminders = user === undefined ? [ReminderCells.first] : []
+      tx.prefetch([], [session!, action!, ...reminders])
+      if (tx.range(session!).length > 0) return
+      const [reminder] = reminders.flatMap((range) => tx.range(range))
+      const dueMillis = tx.range(action!).length > 0 ? 0 : reminder && ReminderCells.timeOf(reminder.key)
+      if (dueMillis === undefined) throw retry
+      const searchMillis = Math.max(dueMillis, tx.nowMillis() + this.nextSearchMillis - monotonicMillis(clock))
+      if (searchMillis <= tx.nowMillis()) return
+      tx.wakeAt(Math.ceil(searchMillis))
+      throw retry
+    })
+    // If the wait fails, the ticks take its place.
+    const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))
+    const tick = Effect.sync(() => this.whileAnyExists(clock))
+    return Effect.forever(Effect.all([this.hasNoTicks.await, waited, tick], { discard: true }))
   }
 
   /**
@@ -145,6 +196,7 @@ class SessionWatch {
   private start(leaseMillis: number, clock: Clock.Clock): void {
     if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
     this.running = { leaseMillis }
+    this.hasNoTicks.closeUnsafe()
     const ticks = inBackground(outsideTimeSlices(this.provided(this.ticks(this.running))))
     this.engine.fork(Effect.provideService(ticks, Clock.Clock, clock))
   }
@@ -175,9 +227,13 @@ class SessionWatch {
           })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
-        if (tick % ticksPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
+        if (tick % ticksPerSearch !== 0 && isWanted()) continue
+        this.nextSearchMillis = look.atMillis + (ticksPerSearch * run.leaseMillis) / 4
+        yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
       }
-      if (this.running === run) this.running = undefined
+      if (this.running !== run) return
+      this.running = undefined
+      if (!this.engine.isClosing) this.hasNoTicks.openUnsafe()
     })
   }
 

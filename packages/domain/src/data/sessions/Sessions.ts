@@ -9,6 +9,9 @@
  * Whatever must be released when a session ends (queue items in progress, lock requests) is recorded as a cleanup
  * action. Any process may run it after the session has ended.
  *
+ * The session that a process shares closes once it has held nothing for a lease, so an idle process sends nothing. The
+ * next use opens another one.
+ *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
  *
@@ -23,6 +26,7 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
 import * as Scope from "effect/Scope"
 import { sharedByCopies, otherVersion, weftVersion } from "../../backend/copies.ts"
 import { closedError, unavailable } from "../../backend/errors.ts"
@@ -113,6 +117,9 @@ class OpenSession extends SessionEnd implements Session {
    */
   isStopped = false
 
+  /** Whether the store is known to have nothing of the session any more. */
+  isRemoved = false
+
   stop(): void {
     this.isStopped = !this.isLost()
     this.end("it was closed")
@@ -176,6 +183,7 @@ const openSession = <Id>(
     // Closing waits only so long for the store. If the session stays behind, another process removes it after its
     // lease.
     yield* Effect.addFinalizer(() => {
+      if (session.isRemoved) return Effect.void
       const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
       return engine.grace.waitUnlessDown(closing)
     })
@@ -248,7 +256,9 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
   })
 
 interface SharedSession {
-  session: Session | undefined
+  session: OpenSession | undefined
+  /** Set while a commit that closes `session` is in flight. Callers wait for its outcome. */
+  closing: Latch.Latch | undefined
   /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<Session, StoreError> | undefined
@@ -257,8 +267,9 @@ interface SharedSession {
 const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
 
 /**
- * Returns the session that this process shares for all its work in a store. It is opened at the first use, opened again
- * after a loss, and closed with the store. In a server's handler of a call with a session, returns that of the client.
+ * Returns the session that this process shares for all its work in a store. It is opened at the first use, and again
+ * after its end. It closes with the store, or when it has held nothing for a lease (`Session.pin`). In a server's handler
+ * of a call with a session, returns that of the client.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
   Effect.withFiber(({ context }) => currentIn(context, store))
@@ -274,14 +285,58 @@ export const currentIn = <Id>(
   if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
   let sharedSession = shared.get(engine)
   if (sharedSession === undefined) {
-    sharedSession = { session: undefined, close: undefined, opening: undefined }
+    sharedSession = { session: undefined, closing: undefined, close: undefined, opening: undefined }
     shared.set(engine, sharedSession)
   }
-  if (sharedSession.session !== undefined && !sharedSession.session.isLost())
-    return Effect.succeed(sharedSession.session)
+  const { closing, session } = sharedSession
+  session?.noteUse()
+  if (closing !== undefined) return Effect.flatMap(closing.await, () => currentIn(context, store))
+  if (session !== undefined && !session.isLost()) return Effect.succeed(session)
   if (engine.isClosing) return Effect.fail(engine.closedError())
   return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
 }
+
+/**
+ * Closes the shared session if it holds nothing. One transaction checks and closes, so it conflicts with a request that
+ * takes something under the session.
+ */
+const closeIfEmpty = <Id>(store: StoreKey<Id>, sharedSession: SharedSession, session: OpenSession) => {
+  const closing = Latch.makeUnsafe()
+  let isClosing = false
+  const closeEmpty = Operation.make(store, "session.rest", (tx) => {
+    // A read below may end this run of the function early.
+    isClosing = false
+    isClosing = !session.isInUse() && sessionOps.closeIfEmpty(tx, session.id)
+    if (isClosing) sharedSession.closing = closing
+  })
+  const closed = Effect.onExit(closeEmpty, (exit) =>
+    Effect.sync(() => {
+      session.isRemoved = isClosing && Exit.isSuccess(exit)
+      // A commit that fails may have taken effect, so the session ends then, too.
+      if (isClosing) session.stop()
+      if (sharedSession.closing === closing) sharedSession.closing = undefined
+      closing.openUnsafe()
+    })
+  )
+  return Effect.ignore(closed)
+}
+
+/** Closes the shared session once it has held nothing for a lease. */
+const closeWhenUnused = Effect.fnUntraced(function* <Id>(
+  store: StoreKey<Id>,
+  engine: Engine,
+  sharedSession: SharedSession,
+  session: OpenSession,
+  scope: Scope.Closeable
+) {
+  const tryClose = Effect.suspend(() => closeIfEmpty(store, sharedSession, session))
+  const untilClosed = Effect.forever(Effect.andThen(session.untilUnused(session.leaseMillis), tryClose))
+  yield* Effect.ignore(session.guard(untilClosed))
+  // The session may also have been lost. Either way, the process goes on watching until the store has no session. So
+  // a dead process is removed even if all others hold their sessions only briefly.
+  watchOf(engine, store).whileAnyExists(yield* Clock.Clock)
+  if (session.isRemoved) engine.fork(Scope.close(scope, Exit.void))
+})
 
 /**
  * Opens the shared session in a fiber of the engine, not in that of the first caller. That caller may be interrupted
@@ -300,7 +355,7 @@ const openShared = <Id>(
       const closeLost = sharedSession.close
       sharedSession.close = Effect.andThen(exit.value.awaitWork, Scope.close(scope, Exit.void))
       if (closeLost !== undefined) engine.fork(closeLost)
-      return Effect.void
+      return Effect.forkIn(inBackground(closeWhenUnused(store, engine, sharedSession, exit.value, scope)), scope)
     })
   ).pipe(
     // The first caller may hold locks. The session outlives them, so its heartbeats must not check these locks.

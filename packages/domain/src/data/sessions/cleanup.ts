@@ -7,7 +7,7 @@
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
@@ -26,6 +26,8 @@ interface Kind<A> {
    * to be run again.
    */
   readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
+  /** For an action that stays after its work has ended: whether it holds nothing now. */
+  readonly isEmpty?: (tx: TxView, action: A, key: Key) => boolean
 }
 
 type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
@@ -133,7 +135,15 @@ const kinds: Kinds = {
     run: (tx, { name, worker }, key, max) =>
       new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
         ? "more"
-        : undefined
+        : undefined,
+    isEmpty: (tx, { name }, key) => {
+      const cells = new JobStates(name)
+      const { active } = cells.lists
+      if (cells.activeEntries(tx, encodePart(sidOf(key))).length > 0) return false
+      // `activeEntries` only peeks, and a take does not write the action again. This read makes the take conflict.
+      tx.range({ start: active, end: prefixEnd(active) })
+      return true
+    }
   }
 }
 
@@ -149,6 +159,12 @@ export const prefetchActions = (tx: TxView, cells: ReadonlyArray<{ readonly valu
     actions.flatMap((action) => (action.kind === "giveBack" || action.kind === "restore" ? [action.inFlight] : [])),
     []
   )
+}
+
+/** Whether the action in a cell holds nothing, so that its session may close. */
+export const isEmptyAction = (tx: TxView, key: Key, value: Value): boolean => {
+  const action = Cells.cleanupOf(value)
+  return kindOf(action)?.isEmpty?.(tx, action, key) === true
 }
 
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */

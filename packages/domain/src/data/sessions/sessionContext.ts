@@ -46,9 +46,14 @@ export interface Session {
   readonly lost: Effect.Effect<never, SessionLost>
   /**
    * Calls `listener` once when the session ends, or at once if it has ended. The returned function unsubscribes.
-   * `listener` must not throw.
+   * `listener` must not throw. Until then, it pins the session.
    */
   readonly whenLost: (listener: () => void) => () => void
+  /**
+   * Keeps the shared session open until the returned function is called, which must happen once. Whatever relies on the
+   * session without a cleanup action or `whenLost` needs this, because a session that holds nothing closes.
+   */
+  readonly pin: () => () => void
   /** Runs work that is interrupted if the session ends. */
   readonly guard: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E | SessionLost, R>
 }

@@ -8,8 +8,8 @@ import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as TokenRules from "../../core/locks/TokenRules.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
-import { retry, type TxView } from "../../stm/kernel/TxView.ts"
-import { prefetchActions, runAction } from "./cleanup.ts"
+import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
+import { isEmptyAction, prefetchActions, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -71,6 +71,24 @@ export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean =
   if (isOpen && hasActions && isPlanned)
     tx.set(Cells.plannedEndKey(sid), Cells.cleanupValue({ kind: "remove", keys: [] }))
   return hasActions
+}
+
+/** Cleanup actions that `closeIfEmpty` reads at once. The first of them usually shows that a session holds something. */
+const actionsPerRead = 16
+
+/** Ends a session and removes its cleanup actions, unless one of them holds something. Returns whether it did. */
+export const closeIfEmpty = (tx: TxView, sid: string): boolean => {
+  const prefix = Cells.cleanupPrefix(sid)
+  const actions: Array<Item> = []
+  for (let start = prefix; ; start = successor(actions.at(-1)!.key)) {
+    const page = tx.range({ start, end: prefixEnd(prefix), limit: actionsPerRead })
+    if (!page.every(({ key, value }) => isEmptyAction(tx, key, value))) return false
+    actions.push(...page)
+    if (page.length < actionsPerRead) break
+  }
+  close(tx, sid)
+  for (const { key, value } of actions) runAction(tx, key, value, 1)
+  return true
 }
 
 /** Ends a session. Returns false if its heartbeat has changed since `seenHeartbeat`, or if it has ended already. */

@@ -151,7 +151,7 @@ export class DataWaits {
     return Effect.fnUntraced({ self: this }, function* <
       E
     >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
-      const session = (yield* Sessions.current(Store)).id
+      const { id: session, pin } = yield* Sessions.current(Store)
       const wait: DataWait = [(last = `${session}/${watcherId}`), engine.uniqueNumber()]
       const all = probes.map((probe) => this.probe(wait, ref, probe, permits))
       const wake = this.wake(wait)
@@ -162,7 +162,9 @@ export class DataWaits {
       // A commit that reports a failure may still have taken effect. The execution would then wait without a probe, so
       // it is woken in that case.
       yield* Effect.onExit(Tx.transact(Effect.andThen(list, suspend(wait))), (exit) =>
-        Exit.isSuccess(exit) ? Effect.asVoid(Effect.forkIn(watch, scope)) : releaseInBackground(Store, wake, exit)
+        Exit.isSuccess(exit)
+          ? Effect.map(Effect.forkIn(watch, scope), (fiber) => void fiber.addObserver(pin()))
+          : releaseInBackground(Store, wake, exit)
       )
     })
   })
