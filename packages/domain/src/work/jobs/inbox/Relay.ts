@@ -57,10 +57,13 @@ export class Relay {
   readonly lookRanges: ReadonlyArray<Range>
   private readonly inbox: Inbox
   private readonly label: string
+  private readonly expectsRows: () => boolean
   private readonly byEngine = new WeakMap<object, Local>()
 
-  constructor(inbox: Inbox) {
+  /** `expectsRows` is false for Weft's own queues (`withoutInbox`). Their relay does not listen for new rows. */
+  constructor(inbox: Inbox, expectsRows: () => boolean) {
     this.inbox = inbox
+    this.expectsRows = expectsRows
     this.label = `Job queue ${JSON.stringify(inbox.name)}`
     this.lookRanges = InboxCells.states
       .toReversed()
@@ -114,7 +117,7 @@ export class Relay {
       // another inbox or none. In that case `watch` ends, and is started again for the new inbox.
       const watch = Effect.gen({ self: this }, function* () {
         const { inbox } = engine.backend
-        if (inbox !== undefined) yield* inbox.watch(this.inbox.name, relay)
+        if (inbox !== undefined && this.expectsRows()) yield* inbox.watch(this.inbox.name, relay)
         while (engine.backend.inbox === inbox) yield* engine.awaitEpochAfter(engine.epoch)
         woken.openUnsafe()
       })
