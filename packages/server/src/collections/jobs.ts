@@ -133,8 +133,10 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
       (p) => h.forClients.cancellations(p.seen),
       leasing
     ),
-    /** Makes delayed jobs ready and adds those of schedules, for as long as a worker runs. */
-    schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing)
+    /** Makes delayed jobs ready and adds those of schedules, for as long as a worker is awake. */
+    schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing),
+    /** Waits until the queue has work for a worker that rests. It needs no session. */
+    rest: rpc("wait", { isNew: Schema.Boolean }, Schema.Void, (p) => h.forClients.rest(p.isNew), leasing)
   }
 }
 
@@ -321,12 +323,16 @@ const workersOf = <A, B>(
       label,
       options,
       ...ofConnection(connection),
+      leaseMillis: Effect.flatMap(connection, (remote) => Effect.map(remote.session(store), (it) => it.leaseMillis)),
+      // Only the server knows the queue's duties. If it has one, the next rest ends at once.
+      rest: { untilWork: (isNew) => Effect.as(send("rest", { isNew }), "job"), hasWork: Effect.succeed(false) },
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>
           handleNext((lease) => cancels.run(runOf(lease), withRun(handler, lease)), running)
         ),
-        stop: Effect.void
+        stop: Effect.void,
+        stopIfIdle: () => true
       })
     })
   return {

@@ -6,7 +6,9 @@ import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { Backend } from "../Backend.ts"
+import { maxSkewMillis } from "./clockWarnings.ts"
 import { hasHostTimers, hostClock, isHostClock } from "./hostClock.ts"
+import { monotonicMillis } from "./StoreClock.ts"
 import { followedClock, storeMillis, storeNow } from "./storeTime.ts"
 
 /** The interval in milliseconds at which waits check whether the machine has slept or its clock was changed. */
@@ -60,8 +62,8 @@ const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<
  * Waits until the time of a store reaches `untilMillis`, in milliseconds since 1970.
  *
  * A timer counts only the time for which the process ran. It would fire too late if the machine slept or the clock was
- * set forward, so the clock is also checked every second. If a clock has jumped, the wait may end before `untilMillis`.
- * So the caller must check again what it waits for.
+ * set forward, so the clock is also checked every second. If a clock has jumped, also backwards, the wait may end before
+ * `untilMillis`. So the caller must check again what it waits for.
  *
  * `fromMillis` is the time from which the caller has computed `untilMillis`. The wait is never longer than
  * `untilMillis - fromMillis`, even if the clock has been set back since then.
@@ -76,7 +78,9 @@ export const sleepUntil = (
     const left = () => untilMillis - storeMillis(capabilities, clock)
     const millis = Math.min(left(), untilMillis - fromMillis)
     if (millis <= 0) return Effect.void
-    const isOver = () => left() <= 0 || followedClock(capabilities, clock)?.hasJumped() === true
+    const endMillis = monotonicMillis(clock) + millis
+    const isSetBack = () => monotonicMillis(clock) + left() - endMillis > maxSkewMillis
+    const isOver = () => left() <= 0 || isSetBack() || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)
     const end = hasHostTimers(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
     // A timer may fire a little early, so sleep for the rest. If much more is left, a clock has jumped, and the wait

@@ -125,6 +125,8 @@ export interface JobsForClients<A, B> {
    * Does the work of the scheduler, such as making due jobs ready (`Maintenance.ts`), on behalf of a client's worker.
    */
   readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Waits until the queue has work, for a client's worker that rests (`Rest.ts`). */
+  readonly rest: (isNew: boolean) => Effect.Effect<void, StoreError, any>
   /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
   readonly declare: (
     set: string,
@@ -178,7 +180,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     }
     this.#handlers = new LeasedHandlers(provider)
     const relay = new Relay(this.catchUp.inbox)
-    this.#maintenance = new Maintenance(base, cells, relay, this.#taker.setAside, settings)
+    this.#maintenance = new Maintenance(base, cells, limits, relay, this.#taker.setAside, settings)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -230,6 +232,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           () => Effect.succeedNone
         ),
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
+      rest: (isNew) => Effect.asVoid(this.#maintenance.rest.untilWork(isNew)),
       schedule: Effect.suspend(() => {
         const { begin, loops, stop } = this.#maintenance.scheduler()
         return Effect.ensuring(
@@ -466,6 +469,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       outages: Effect.map(storeIn(this.#base.store), ({ engine }) => engine.outages),
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
+      leaseMillis: Effect.map(Sessions.current(this.#base.store), ({ leaseMillis }) => leaseMillis),
+      rest: this.#maintenance.rest,
       scheduler: (taker) => this.#maintenance.scheduler(taker),
       start: (concurrency, running, context) => {
         const dispatcher = new Dispatcher<A, B>(
@@ -488,7 +493,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           running,
           context
         )
-        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher }
+        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher, stopIfIdle: dispatcher.stopIfIdle }
       }
     })
 

@@ -4,7 +4,8 @@
  * clock was ahead: hours, or years.
  *
  * The *scheduler* makes these repairs: the one worker that does the queue's timed work (`Maintenance.ts`). It reads the
- * first delayed job and the queue's controls in each tick anyway. So a queue whose clocks are right pays nothing.
+ * first delayed job and the queue's controls in each tick anyway, and so does a resting worker before it waits. So a
+ * queue whose clocks are right pays nothing.
  *
  * If that first job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong
  * time. If the scheduler has seen the time go back, it goes through the whole list.
@@ -13,23 +14,25 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { maxSkewMillis } from "../../../backend/time/clockWarnings.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { Collection } from "../../../data/collections/base/Collection.ts"
-import type { Cell, Entry } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import type { Value } from "../../../core/values/Value.ts"
 import { futureTimesOf } from "../../../data/expiry/FutureTimes.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
-import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
-import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { type Engine, engineIn } from "../../../stm/engine/Engine.ts"
+import { asAttempt } from "../../../stm/kernel/Attempt.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobMetadata } from "../stored/JobValue.ts"
 import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/limits/controls.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { timeAfter, unlessFarAhead } from "../stored/times/StoredSchedule.ts"
 
-/** What a tick of the scheduler has read. */
+/** What a tick, or the wait of a resting worker, has read. */
 export interface Seen {
-  readonly firstDelayed: Entry | undefined
-  readonly controls: Cell | undefined
+  readonly firstDelayed: Item | undefined
+  readonly controls: Value | undefined
 }
 
 /** Returns the metadata of a delayed job with its right time, or `undefined` if it has that time already. */
@@ -48,57 +51,80 @@ const corrected = (metadata: JobMetadata, now: number): JobMetadata | undefined 
   return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...metadata, ready: next }
 }
 
-/** The repairs of one worker. */
+const hasWrongHold = ({ controls }: Seen, now: number): boolean =>
+  controls !== undefined && (storedControls(controls).writtenMillis ?? 0) > now + maxSkewMillis
+
+/** What the workers of a queue in one engine have found out. It outlasts their rests. */
+interface Findings {
+  /** The store's time minus the monotonic time, at the last look. It falls if the clock is set back. */
+  offsetMillis: number
+  /** The first delayed job of the last look. The times of a `Cron` are slow to compute, so it is checked once. */
+  checked?: Key | undefined
+  /** Where the pass through the delayed list goes on, and whether it goes to the end. */
+  pass?: { readonly from: Key; readonly isWhole: boolean } | undefined
+}
+
 export class ClockRepair {
   private readonly base: Collection<any>
   private readonly cells: JobStates
-  private lastMillis = Number.NEGATIVE_INFINITY
-  /** The first delayed job of the last tick. The times of a `Cron` are slow to compute, so it is checked once. */
-  private checked: Key | undefined
-  /** Where the pass through the delayed list goes on, and whether it goes to the end. */
-  private pass: { readonly from: Key; readonly isWhole: boolean } | undefined
+  private readonly byEngine = new WeakMap<object, Findings>()
 
   constructor(base: Collection<any>, cells: JobStates) {
     this.base = base
     this.cells = cells
   }
 
+  private findingsOf(engine: object): Findings {
+    if (!this.byEngine.has(engine)) this.byEngine.set(engine, { offsetMillis: Number.NEGATIVE_INFINITY })
+    return this.byEngine.get(engine)!
+  }
+
   /**
    * Starts a pass through the delayed list if the times look wrong. Every worker calls this in each tick, even if it
    * is not the scheduler, because it may become the scheduler later.
    */
-  notice({ firstDelayed }: Seen, now: number): void {
+  notice(engine: Engine, clock: Clock.Clock, { firstDelayed }: Seen): void {
+    const found = this.findingsOf(engine)
     const from = this.cells.lists.delayed
-    if (now < this.lastMillis - maxSkewMillis) this.pass = { from, isWhole: true }
-    else if (firstDelayed !== undefined && firstDelayed.key !== this.checked && this.isWrong(firstDelayed, now))
-      this.pass ??= { from, isWhole: false }
-    this.checked = firstDelayed?.key
-    this.lastMillis = now
+    const now = engine.nowMillis(clock)
+    const offsetMillis = now - monotonicMillis(clock)
+    if (offsetMillis < found.offsetMillis - maxSkewMillis) found.pass = { from, isWhole: true }
+    else if (firstDelayed !== undefined && firstDelayed.key !== found.checked && this.isWrong(firstDelayed, now))
+      found.pass ??= { from, isWhole: false }
+    found.checked = firstDelayed?.key
+    found.offsetMillis = offsetMillis
   }
 
-  private isWrong({ cell: { value }, key }: Entry, now: number): boolean {
-    return corrected(this.cells.jobAt({ key, value }).metadata, now) !== undefined
+  private isWrong(entry: Item, now: number): boolean {
+    return corrected(this.cells.jobAt(entry).metadata, now) !== undefined
+  }
+
+  /** Whether `step` has work. A worker that rests calls this instead of `notice`. */
+  isNeeded(tx: TxView, seen: Seen): boolean {
+    const engine = engineIn(tx)
+    const isHoldWrong = hasWrongHold(seen, tx.nowMillis())
+    this.notice(engine, asAttempt(tx).transaction.clock(), seen)
+    return isHoldWrong || this.findingsOf(engine).pass !== undefined
   }
 
   /** Corrects the hold, and one page of delayed jobs, as far as needed. Returns whether it has had work. */
-  step({ controls }: Seen, now: number): Effect.Effect<boolean, StoreError, any> {
+  step(engine: Engine, seen: Seen, now: number): Effect.Effect<boolean, StoreError, any> {
     const key = controlsKey(this.base.name)
-    const hasWrongHold =
-      controls !== undefined && (storedControls(controls.value).writtenMillis ?? 0) > now + maxSkewMillis
     // `controlsOf` corrects the hold as it reads it, so writing its result back is the repair.
-    if (hasWrongHold)
+    if (hasWrongHold(seen, now))
       return Effect.as(
         this.base.operation("repair", (tx) => writeControls(tx, key, controlsOf(tx, key))),
         true
       )
-    const pass = this.pass
+    const found = this.findingsOf(engine)
+    const { pass } = found
     if (pass === undefined) return Effect.succeed(false)
     return Effect.gen({ self: this }, function* () {
       const page = (max: number) => this.base.operation("repair", (tx) => this.correctPage(tx, pass.from, max))
       const { aheadMillis, next } = yield* inSmallSteps(maxTimedJobs, page)
       const goesOn = next !== undefined && (pass.isWhole || aheadMillis > 0)
-      this.pass = goesOn ? { ...pass, from: next } : undefined
-      const { engine }: StoreShape = yield* this.base.store
+      // Another worker of this process may have begun a new pass meanwhile.
+      if (found.pass === pass) found.pass = goesOn ? { ...pass, from: next } : undefined
       futureTimesOf(engine).report(now + aheadMillis, yield* Clock.Clock)
       return true
     })

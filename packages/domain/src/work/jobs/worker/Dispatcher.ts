@@ -57,6 +57,7 @@ import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
+import { sweepLater } from "../stored/states/sweepLater.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
@@ -119,11 +120,8 @@ interface Dispatch<A, B> {
 interface DispatchResult<A, B> {
   /** The succeeded jobs that the dispatch could not complete, because they no longer belong to their run. */
   readonly lost: ReadonlyArray<Succeeded<A, B>>
-  /**
-   * The cell that shows that the session exists. `undefined` if the session has ended, or if the dispatch takes no jobs
-   * and has not read it.
-   */
-  readonly exists: Cell | undefined
+  /** Whether the session exists. `false` also if the dispatch takes no jobs, and has not checked that. */
+  readonly exists: boolean
   /** How many jobs the limits allowed the dispatch to take. */
   readonly allowed: number
   /** Set if the dispatch took only jobs of this priority. */
@@ -156,10 +154,8 @@ export class Dispatcher<A, B> {
   private state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   private idleKey: Key | undefined
-  /**
-   * The session of the last take, and that session's cell. The next dispatch assumes this cell instead of reading it.
-   */
-  private known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  /** The session of the last take. It has the cleanup action of this queue. */
+  private session: Sessions.Session | undefined
   /**
    * The cell of the queue's controls as the last dispatch saw it, which the next dispatch assumes. `undefined` if there
    * was no such cell, and `"limited"` if the queue was paused or had a limit.
@@ -214,6 +210,7 @@ export class Dispatcher<A, B> {
 
   /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
+    if (this.isStopping) return Effect.never
     const { permits } = this.queue
     const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
@@ -264,8 +261,8 @@ export class Dispatcher<A, B> {
         const done = dispatch.recalls.slice(0, allowed)
         this.recalls = this.recalls.filter((key) => !done.includes(key))
       }
-      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.awaitLimits(dispatch.session))
-      if (exists !== undefined) return this.startTaken(dispatch, value, exists, taken?.[0])
+      if (exists && allowed === 0) return Effect.sync(() => this.awaitLimits(dispatch.session))
+      if (exists) return this.startTaken(dispatch, value, taken?.[0])
       // The session has ended, so the dispatch took nothing. The next dispatch gets a new session.
       this.state = "unknown"
       return Sessions.renew(base.store, dispatch.session)
@@ -283,11 +280,10 @@ export class Dispatcher<A, B> {
 
   /** The transaction of a dispatch: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
   private write(tx: TxView, dispatch: Dispatch<A, B>): DispatchResult<A, B> {
-    const { cells, complete, limits } = this.queue
+    const { base, cells, complete, limits } = this.queue
     const { count, session, succeeded } = dispatch
     const started = (dispatch.started ??= startMillis(tx))
-    const isKnown = this.known?.session === session
-    if (isKnown && count > 0) assume(tx, session.existsKey, this.known!.exists)
+    if (count > 0 && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
     if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
     for (const { job } of succeeded) if (job.entry !== undefined) assume(tx, job.key, job.entry)
     const ofJobs = succeeded.map(({ job }) => job.key)
@@ -296,14 +292,16 @@ export class Dispatcher<A, B> {
       tx,
       succeeded.map(({ job }) => job)
     )
-    const value = count > 0 ? tx.get(session.existsKey) : undefined
-    const exists = value && { value, version: tx.versionOf(session.existsKey) }
-    const allowed = exists === undefined ? 0 : this.admit(tx, dispatch)
+    const exists = count > 0 && Sessions.exists(tx, session)
+    const allowed = exists ? this.admit(tx, dispatch) : 0
     const priority = allowed > 0 ? this.priorityInTurn(tx, dispatch) : undefined
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
       if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started, priority)
-      if (!isKnown) addCleanup(tx, session, cells)
+      if (this.session !== session) {
+        addCleanup(tx, session, cells)
+        sweepLater(tx, base.store, cells.name)
+      }
       // This must be the commit's first take, because `runDispatch` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
       cells.take(tx, allowed, session.id, started, priority)
@@ -313,7 +311,7 @@ export class Dispatcher<A, B> {
     if (dispatch.leaves !== undefined) {
       cells.idleWorkers.leave(tx, dispatch.leaves)
       // This worker may have been woken for a job that it won't take, so it passes the wake-up on.
-      if (exists === undefined || this.state === "busy") cells.idleWorkers.wakeOne(tx)
+      if (!exists || this.state === "busy") cells.idleWorkers.wakeOne(tx)
     }
     return {
       allowed,
@@ -377,12 +375,11 @@ export class Dispatcher<A, B> {
   private startTaken(
     dispatch: Dispatch<A, B>,
     { allowed, priority }: DispatchResult<A, B>,
-    exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, fairPriority, handlers, open } = this.queue
     const { joinsIdle, session, started } = dispatch
-    this.known = { session, exists }
+    this.session = session
     if (joinsIdle) this.idleKey = this.idleKeyOf(dispatch)
     let entries: ReadonlyArray<Item | Entry> = []
     const together = base.operation("worker.open", (tx) => {
@@ -547,6 +544,9 @@ export class Dispatcher<A, B> {
     )
     return releaseInBackground(base.store, requeue, exit)
   }
+
+  /** If the worker only waits for a wake-up, makes sure that no further dispatch begins. Returns whether it did. */
+  readonly stopIfIdle = (): boolean => (this.isStopping = this.state === "idle")
 
   /**
    * Stops the dispatcher after its last dispatch. Leaves the idle workers, and waits until all handlers have ended and

@@ -3,8 +3,8 @@
  * removes jobs that were kept long enough.
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
- * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
- * stops, dies, or is late.
+ * *scheduler*. Each worker takes that role when it starts or wakes. The others stand by, and take over if the scheduler
+ * stops, rests, dies, or is late. While all workers rest, the queue has no scheduler (`Rest.ts`).
  *
  * On each tick of its timer, a worker checks whether it must take over or has work as the scheduler. It also looks for
  * jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
@@ -30,6 +30,7 @@ import type { Relay } from "../inbox/Relay.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import { controlsKey } from "../stored/limits/controls.ts"
 import * as Gates from "../stored/limits/gates.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { type Kept, removeOld, storeRetention, sweepIntervalMillis } from "../stored/states/retention.ts"
 import { sweepLater } from "../stored/states/sweepLater.ts"
@@ -37,6 +38,7 @@ import { addCleanup } from "./addCleanup.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { type OnDead, removeUnwanted } from "./OnDead.ts"
+import { Rest } from "./Rest.ts"
 import type { Taker, WorkerLoops } from "./runWorker.ts"
 import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
 
@@ -90,9 +92,11 @@ export interface MaintenanceSettings<A = any> {
 }
 
 export class Maintenance {
+  readonly rest: Rest
   private readonly base: Collection<any>
   private readonly cells: JobStates
   private readonly relay: Relay
+  private readonly repair: ClockRepair
   private readonly setAside: SetAsideJobs
   private readonly onDead: OnDead<any> | undefined
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
@@ -105,6 +109,7 @@ export class Maintenance {
   constructor(
     base: Collection<any>,
     cells: JobStates,
+    limits: JobLimits,
     relay: Relay,
     setAside: SetAsideJobs,
     { keepCounts, keepMillis, onDead }: MaintenanceSettings
@@ -121,6 +126,8 @@ export class Maintenance {
       ["cancelled", keepMillis.cancelled],
       ["used", 0]
     ]
+    this.repair = new ClockRepair(base, cells)
+    this.rest = new Rest({ base, cells, limits, relay, repair: this.repair, onDead, kept: this.kept, keepCounts })
   }
 
   /**
@@ -248,6 +255,7 @@ export class Maintenance {
       const keys = [cells.scheduler, controlsKey(cells.name), cells.onDeadQueue.wanted, cells.setAsideCounter]
       const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
+      const delayed = reply.ranges[3]![0]
       const times = timed.map(([state, keepMillis], i) =>
         heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
       )
@@ -260,7 +268,10 @@ export class Maintenance {
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
         inboxRow: heads.slice(timed.length).find((key) => key !== undefined),
-        seen: { firstDelayed: reply.ranges[3]![0], controls: reply.cells[1] },
+        seen: {
+          firstDelayed: delayed && { key: delayed.key, value: delayed.cell.value },
+          controls: reply.cells[1]?.value
+        },
         delayedMillis: times[0]!,
         dueMillis: Math.min(...times),
         lapseMillis: lapse === undefined ? Number.POSITIVE_INFINITY : Gates.lapseAt(cells, lapse)
@@ -277,14 +288,15 @@ export class Maintenance {
     name: WorkerName,
     isNew: boolean,
     last: NextTick | undefined,
-    { repair, taker }: { readonly repair: ClockRepair; readonly taker: Taker | undefined }
+    taker: Taker | undefined
   ): Effect.Effect<NextTick, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.cells
       const look = yield* this.look()
       const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } = look
       const nowMillis = yield* this.base.now
-      repair.notice(seen, nowMillis)
+      const { engine }: StoreShape = yield* this.base.store
+      this.repair.notice(engine, yield* Clock.Clock, seen)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
       // scheduler doesn't count as late if the first delayed job has changed since the last tick.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
@@ -313,7 +325,7 @@ export class Maintenance {
         yield* removeUnwanted(this.base, cells.onDeadQueue)
       const isMoreDue = isDue && (yield* this.doDue(prepare))
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.removeLapsed())
-      const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
+      const hasRepaired = isScheduler && (yield* this.repair.step(engine, seen, nowMillis))
       const isMore = (isScheduler && (yield* this.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
       // Plan the next tick: at once if work is left, soon while jobs wait, and otherwise after a part of the lease. A
       // worker that stands by also looks again at the moment when the scheduler would count as late.
@@ -354,7 +366,6 @@ export class Maintenance {
     const base = this.base
     let name: WorkerName | undefined
     let next: NextTick | undefined
-    const repair = new ClockRepair(base, this.cells)
     const [isScheduler, standsBy] = [Latch.makeUnsafe(false), Latch.makeUnsafe(true)]
     const note = (result: NextTick): void => {
       const [opened, closed] = result.isScheduler ? [isScheduler, standsBy] : [standsBy, isScheduler]
@@ -366,7 +377,7 @@ export class Maintenance {
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, id: session.uniqueName() }
-        return Effect.map(this.tick(session, name!, isNew, last, { repair, taker }), note)
+        return Effect.map(this.tick(session, name!, isNew, last, taker), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next

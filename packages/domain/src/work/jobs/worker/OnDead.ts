@@ -49,6 +49,12 @@ const unwantedMillis = 7 * 24 * 3_600_000
 /** Most deaths that one commit removes without a run. */
 const maxUnwanted = 1_000
 
+/** Returns the time from which `removeUnwanted` has work. */
+export const unwantedAt = (tx: TxView, onDeadQueue: OnDeadQueue): number => {
+  const [first] = onDeadQueue.first(tx, 1)
+  return first === undefined ? Infinity : Math.max(first.diedMillis, first.dueMillis) + unwantedMillis
+}
+
 /**
  * Called by a scheduler that has no `onDead`. If the first death has waited for `unwantedMillis`, this removes deaths
  * without handling them. Once none is left, it stops the recording of new ones. They would otherwise pile up after the
@@ -59,8 +65,7 @@ export const removeUnwanted = (
   onDeadQueue: OnDeadQueue
 ): Effect.Effect<void, StoreError, any> => {
   const remove = base.operation("keep", (tx) => {
-    const [first] = onDeadQueue.first(tx, 1)
-    if (first === undefined || Math.max(first.diedMillis, first.dueMillis) + unwantedMillis > tx.nowMillis()) return 0
+    if (unwantedAt(tx, onDeadQueue) > tx.nowMillis()) return 0
     const found = onDeadQueue.first(tx, maxUnwanted)
     for (const death of found) onDeadQueue.remove(tx, death)
     if (found.length < maxUnwanted) tx.delete(onDeadQueue.wanted)
@@ -137,9 +142,9 @@ export class OnDead<A> {
   }
 
   /**
-   * Handles deaths while `self`, a call of `process`, runs, because its queue may have no worker. If the call fails,
-   * its job may have just died, and the program may be about to end. So one more step runs before the failure is passed
-   * on.
+   * Handles deaths while `self` runs: a call of `process`, or the rest of a worker. The queue may have no scheduler then.
+   * If the call fails, its job may have just died, and the program may be about to end. So one more step runs before the
+   * failure is passed on.
    */
   during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
     const run = Effect.interruptible(outsideTransactions(despiteOutages(this.base.store, this.run, isOutage)))

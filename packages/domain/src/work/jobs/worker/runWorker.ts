@@ -5,6 +5,9 @@
  * This file has the life of a worker, for `JobsImpl.ts` and for the clients of a server. The caller gives it the loops
  * that take and run jobs, and the scheduler's loops, which do the queue's timed work. After an interruption, running
  * handlers may go on for a time, the *grace*.
+ *
+ * The loops need a session and timers. So they run only in a *shift*: from when the queue has work, until the worker has
+ * had no job for `quietLeases`. Before and between its shifts, the worker rests (`Rest.ts`).
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -21,12 +24,29 @@ import type { Key } from "../../../core/keys/Key.ts"
 import type { WorkerOptions } from "../types/JobTypes.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 
+/**
+ * A worker rests after so many leases without a job. A rest costs about five commits: to open and close a session, to
+ * join and leave the idle workers, and for the scheduler's role. A lease costs four heartbeats. So at the worst rhythm of
+ * jobs, rests add less than a fifth to the commits.
+ */
+export const quietLeases = 6
+
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
   /** Opens when the grace begins. */
   readonly stopping = Latch.makeUnsafe()
   isGraceOver = false
+  /** How many handlers have ended so far. */
+  ended = 0
+
+  override delete(handler: Fiber.Fiber<unknown, unknown>): boolean {
+    this.ended++
+    return super.delete(handler)
+  }
 }
+
+/** Why a rest has ended: for a job that can be taken at once, or for a duty that comes before the first take. */
+export type Wake = "job" | "duty"
 
 /**
  * Tells a handler that its worker stops. A handler with many steps can then end between two of them, with
@@ -71,15 +91,23 @@ interface WorkerSteps {
    */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
-  /** Makes the loops that run jobs. */
+  /** Returns the lease of the session that the worker has in a shift. */
+  readonly leaseMillis: Effect.Effect<number, StoreError, any>
+  readonly rest: {
+    /** Waits until the queue has work. `isNew` says that the worker has just started. */
+    readonly untilWork: (isNew: boolean) => Effect.Effect<Wake, StoreError, any>
+    /** Whether a rest would end at once. */
+    readonly hasWork: Effect.Effect<boolean, StoreError, any>
+  }
+  /** Makes the loops that run jobs in one shift. The shift may end only if `stopIfIdle` returns `true`. */
   readonly start: (
     concurrency: number,
     running: Running,
     context: Context.Context<any>
-  ) => WorkerLoops & { readonly taker?: Taker }
+  ) => WorkerLoops & { readonly taker?: Taker; readonly stopIfIdle: () => boolean }
   /**
-   * Makes the loops that make due jobs ready and remove old jobs (`Maintenance.ts`). `begin` runs before the first job
-   * is taken.
+   * Makes the loops that make due jobs ready and remove old jobs (`Maintenance.ts`). If the shift begins for a duty,
+   * `begin` runs before the first job is taken.
    */
   readonly scheduler: (taker?: Taker) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
@@ -101,46 +129,59 @@ export const loggingItsEnd = <A, E, R, R2 = never>(
     )
   )
 
+/** Waits until the worker has had no job for `quietLeases`, and has stopped taking jobs. */
+const untilQuiet = Effect.fnUntraced(function* (steps: WorkerSteps, running: Running, stopIfIdle: () => boolean) {
+  let { ended } = running
+  const isQuiet = () => running.size === 0 && running.ended === ended
+  for (let leases = 0; ;) {
+    yield* Effect.sleep(yield* steps.leaseMillis)
+    leases = isQuiet() ? leases + 1 : 0
+    // A job may start while the store is asked.
+    if (leases >= quietLeases && !(yield* steps.rest.hasWork) && isQuiet() && stopIfIdle()) return
+    ended = running.ended
+  }
+})
+
 /**
  * Runs jobs until it is interrupted, or the store is closed or has stopped permanently. Survives failing handlers, and
  * a store that does not answer for a while, or is too busy.
  */
-export const runWorker = ({
-  label,
-  scheduler,
-  start,
-  options,
-  outages: findOutages,
-  isClosing
-}: WorkerSteps): Effect.Effect<never, StoreError, any> =>
+export const runWorker = (steps: WorkerSteps): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
+    const { options, rest, scheduler, start } = steps
     // The cast is right, because `wholeNumber` throws only `StoreError`.
     const concurrency = yield* Effect.try({
       try: () => wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
       catch: (error) => error as StoreError
     })
     const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
-    const outages = yield* findOutages
+    const outages = yield* steps.outages
     // After `CommitUnknown`, a loop undoes whatever its step may have done. So it is safe to repeat the loop then, too.
-    const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
-      Effect.forever(outages.retry(self, isOutage))
+    const despiteOutages = <A>(self: Effect.Effect<A, StoreError, any>) => outages.retry(self, isOutage)
     const running = new Running()
     const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
-    const { taker, ...runner } = start(concurrency, running, context)
-    const { begin, ...timers } = scheduler(taker)
-    const both = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
-    const loops = Effect.forEach(
-      both.flatMap(({ loops }) => loops),
-      repeatDespiteOutages,
-      unbounded
-    )
     const failed = Deferred.makeUnsafe<never, StoreError>()
-    // An error of `begin` is ignored. If its cause lasts, the loops get the same error, and retry or fail.
-    const work = Effect.ensuring(
-      Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
-      Effect.forEach(both, ({ stop }) => stop, unbounded)
-    )
+    const reported = Effect.onError((cause: Cause.Cause<StoreError>) => Deferred.failCause(failed, cause))
+    const shift = (wake: Wake) => {
+      const { stopIfIdle, taker, ...runner } = start(concurrency, running, context)
+      const { begin, ...timers } = scheduler(taker)
+      const both = [timers, runner]
+      const loops = Effect.forEach(
+        both.flatMap(({ loops }) => loops),
+        (loop) => Effect.forever(despiteOutages(loop)),
+        unbounded
+      )
+      // An error of `begin` is ignored. If its cause lasts, the loops get the same error, and retry or fail.
+      const begun = wake === "duty" ? Effect.ignore(begin) : Effect.void
+      const quiet = despiteOutages(untilQuiet(steps, running, stopIfIdle))
+      return Effect.ensuring(
+        reported(Effect.andThen(begun, Effect.raceFirst(loops, quiet))),
+        Effect.forEach(both, ({ stop }) => stop, unbounded)
+      )
+    }
+    const restAndWork = (isNew: boolean) => Effect.flatMap(reported(despiteOutages(rest.untilWork(isNew))), shift)
+    const work = Effect.andThen(restAndWork(true), Effect.forever(restAndWork(false)))
     return yield* Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {
         const all = yield* Effect.forkChild(work)
@@ -155,4 +196,4 @@ export const runWorker = ({
         return yield* exit
       })
     )
-  }).pipe((worker) => loggingItsEnd(label, worker, isClosing))
+  }).pipe((worker) => loggingItsEnd(steps.label, worker, steps.isClosing))

@@ -20,8 +20,16 @@ export const sweepIntervalMillis = 86_400_000
 
 export const retentionKey = (name: string): Key => perCollection.retention + encodePart(name)
 
+const limitedOf = (kept: ReadonlyArray<Kept>) => kept.filter(([, millis]) => Number.isFinite(millis))
+
 export const storeRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): void =>
-  tx.set(retentionKey(name), jsonValue(kept.filter(([, millis]) => Number.isFinite(millis))))
+  tx.set(retentionKey(name), jsonValue(limitedOf(kept)))
+
+/** Whether these are the times that are stored. */
+export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean => {
+  const stored = tx.get(retentionKey(name))
+  return stored !== undefined && JSON.stringify(jsonOf(stored)) === JSON.stringify(limitedOf(kept))
+}
 
 /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
 export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kept, max: number): boolean => {

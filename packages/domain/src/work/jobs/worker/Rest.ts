@@ -1,0 +1,149 @@
+/**
+ * The wait of a worker that *rests*: one that has had no job for a while (`runWorker.ts`). Such a worker has no ticks, no
+ * session, no role and no cell among the idle workers. It waits as any transaction does, and its only timer is that of
+ * the next due time. So whatever a tick of `Maintenance.ts` looks for must end this wait, too.
+ *
+ * A new job wakes all resting workers. They then stay awake, so further jobs wake only one (`IdleWorkers.ts`).
+ *
+ * The first job starts four round trips after its `add` began: one until the worker hears of it, two to open a session,
+ * and one for the take. For that, the worker believes the report of the change, and does not read the queue again.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Collection } from "../../../data/collections/base/Collection.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { watchOf } from "../../../data/sessions/SessionWatch.ts"
+import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { retryUntil } from "../../../stm/waiting/retryUntil.ts"
+import type { Relay } from "../inbox/Relay.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
+import * as Gates from "../stored/limits/gates.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+import { hasRetention, type Kept, retentionKey, storeRetention } from "../stored/states/retention.ts"
+import { sweepLater } from "../stored/states/sweepLater.ts"
+import type { ClockRepair } from "./ClockRepair.ts"
+import type { KeepCounts } from "./keepCounts.ts"
+import { type OnDead, unwantedAt } from "./OnDead.ts"
+import type { Wake } from "./runWorker.ts"
+
+/**
+ * A worker ends its rest so many milliseconds before a delayed job is due. It then has its session and its role in time,
+ * and the job starts as promptly as without a rest.
+ */
+const leadMillis = 1_000
+
+/** What a rest needs of its queue. */
+interface Watched {
+  readonly base: Collection<any>
+  readonly cells: JobStates
+  readonly limits: JobLimits
+  readonly relay: Relay
+  readonly repair: ClockRepair
+  readonly onDead: OnDead<any> | undefined
+  readonly kept: ReadonlyArray<Kept>
+  readonly keepCounts: KeepCounts
+}
+
+const firstOf = (start: Key) => ({ start, end: prefixEnd(start), limit: 1 })
+
+export class Rest {
+  private readonly queue: Watched
+
+  constructor(queue: Watched) {
+    this.queue = queue
+  }
+
+  /** Whether a rest would end at once. */
+  get hasWork(): Effect.Effect<boolean, StoreError, any> {
+    const { base, cells, limits } = this.queue
+    return base.operation("rest", (tx) => {
+      this.prefetch(tx)
+      if (this.nextDuty(tx) <= tx.nowMillis()) return true
+      return tx.range(firstOf(cells.lists.waiting)).length > 0 && limits.countStartable(tx, 1) > 0
+    })
+  }
+
+  /**
+   * Waits until the queue has work. Meanwhile, this process relays the inbox, runs `onDead`, and takes over from dead
+   * processes. `isNew` says that the worker has just started.
+   */
+  untilWork(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
+    const { base, onDead, relay } = this.queue
+    const onCall = Effect.flatMap(base.store, ({ engine }: StoreShape) => watchOf(engine, base.store).onCall)
+    const relayed = relay.during(() => Effect.raceFirst(this.wait(isNew), onCall))
+    return onDead?.during(relayed) ?? relayed
+  }
+
+  private wait(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
+    const { base, cells, kept, limits } = this.queue
+    let hasHeardOfJob = false
+    const look = base.operation("rest", (tx): Wake | undefined => {
+      if (hasHeardOfJob) return "job"
+      this.prefetch(tx, isNew ? [cells.scheduler, retentionKey(cells.name)] : [])
+      // The options of the newest worker rule. So it takes the role of a scheduler, or else stores its retention.
+      if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
+      const dutyMillis = this.nextDuty(tx)
+      if (dutyMillis <= tx.nowMillis()) return "duty"
+      const hasJob = tx.range(firstOf(cells.lists.waiting)).length > 0
+      const mayStart = limits.countStartable(tx, 1) > 0
+      if (hasJob && mayStart) return isNew ? "duty" : "job"
+      if (isNew && !hasRetention(tx, cells.name, kept)) {
+        storeRetention(tx, cells.name, kept)
+        sweepLater(tx, base.store, cells.name)
+        return undefined
+      }
+      isNew = false
+      tx.wakeAt(dutyMillis)
+      // No cell has this key. Its read makes the wait follow the one channel of the whole queue, instead of eight.
+      tx.get(encodePart(cells.name))
+      const bringsJob = (key: Key) =>
+        hasJob ? key === limits.controls : mayStart && key.startsWith(cells.lists.waiting)
+      return retryUntil(tx, (_, keys) => {
+        hasHeardOfJob ||= keys.some(bringsJob)
+        return true
+      })
+    })
+    return Effect.flatMap(look, (wake) => (wake === undefined ? this.wait(false) : Effect.succeed(wake)))
+  }
+
+  private prefetch(tx: TxView, keys: ReadonlyArray<Key> = []): void {
+    const { cells, keepCounts, kept, limits, relay } = this.queue
+    const counters = [cells.setAsideCounter, ...keepCounts.map(([state]) => cells.counterKey(state))]
+    const lists = [cells.lists.waiting, cells.lists.delayed, cells.groups.lapses]
+    tx.prefetch(
+      [encodePart(cells.name), limits.controls, ...counters, ...keys],
+      [
+        ...[...lists, ...kept.map(([state]) => cells.lists[state])].map(firstOf),
+        { ...keysAfter(cells.onDeadQueue.list), limit: 1 },
+        ...relay.lookRanges
+      ]
+    )
+  }
+
+  /** Returns the time at which the queue needs ticks again. */
+  private nextDuty(tx: TxView): number {
+    const { cells, keepCounts, kept, limits, onDead, relay, repair } = this.queue
+    const firstIn = (list: Key) => tx.range(firstOf(list))[0]
+    const firstDelayed = firstIn(cells.lists.delayed)
+    const isDueNow =
+      repair.isNeeded(tx, { firstDelayed, controls: tx.get(limits.controls) }) ||
+      tx.counter(cells.setAsideCounter) !== 0 ||
+      relay.lookRanges.some((range) => tx.range(range).length > 0) ||
+      keepCounts.some(([state, max]) => tx.counter(cells.counterKey(state)) > max)
+    if (isDueNow) return Number.NEGATIVE_INFINITY
+    const lapse = firstIn(cells.groups.lapses)
+    const removals = kept.map(([state, keepMillis]) => {
+      const oldest = firstIn(cells.lists[state])
+      return oldest === undefined ? Infinity : cells.timeAt(state, oldest.key) + keepMillis
+    })
+    return Math.min(
+      firstDelayed === undefined ? Infinity : cells.timeAt("delayed", firstDelayed.key) - leadMillis,
+      lapse === undefined ? Infinity : Gates.lapseAt(cells, lapse.key),
+      onDead === undefined ? unwantedAt(tx, cells.onDeadQueue) : Infinity,
+      ...removals
+    )
+  }
+}
