@@ -224,6 +224,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       durability: server.session()?.isDurable === true ? "disk" : "memory",
       reach: "network",
       hasInbox: true,
+      connections: () => server,
       // A call that waits for a turn keeps its connection. Behind a pooler, such calls could take all of the pooler's
       // connections, and leave none for the commit that they wait for. So turns need a direct connection.
       hasKeyTurns: server.session()?.isDirect === true && options.maxConnections > 1,

@@ -33,6 +33,7 @@ import { readReplies, writeBatch } from "./internal/redis/lua/commitCodec.ts"
 import { commitScript } from "./internal/redis/lua/luaCommit.ts"
 import { readScriptText } from "./internal/redis/lua/luaRead.ts"
 import { readCacheUpdate, readReply, writeRead } from "./internal/redis/lua/readCodec.ts"
+import { Poll } from "./internal/redis/Poll.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { TurnReader } from "./internal/redis/TurnReader.ts"
@@ -111,7 +112,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const options = yield* withAddress(asGiven)
   const given = MachineLimits.make({ ...defaultLimits, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
-  const { connection, failoverMillis, logs, storeLabel } = yield* openConnection(options)
+  const { connection, failoverMillis, logs, poll, storeLabel } = yield* openConnection(options)
   const settings = yield* checkSettings(connection, storeLabel)
   if (!connection.hasStore && !(yield* MayCreate)) return yield* noStore(storeLabel)
   const recentBytes =
@@ -134,7 +135,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   )
   // Opens the store on the server. -1 means that no new epoch is asked for.
   yield* server.open(-1, asStoreError)
-  const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
+  const changes = yield* ChangeReader.make(changeSource(connection, server, poll, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
   const turns = new TurnReader({
@@ -160,6 +161,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       },
       reach: "network",
       hasKeyTurns: connection.hasChannels,
+      connections: connection.primary,
       rules,
       limits,
       clock
@@ -180,9 +182,9 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   return backendLogs.set(backend, server.log)
 })
 
-/** The connections of this process, by their settings, and the logs of the stores that use them. */
+/** The connections of this process, by their settings, with the poll and the logs of the stores that use them. */
 const topologies = new SharedResources<
-  { readonly topology: Topology; readonly logs: Set<OutageLog> },
+  { readonly topology: Topology; readonly poll: Poll; readonly logs: Set<OutageLog> },
   Cause.UnknownError
 >()
 
@@ -202,16 +204,19 @@ const openConnection = Effect.fnUntraced(function* (options: Options) {
       const topology = await discover({ ...settings, warn, logs })
       if (scopeEnd.aborted) topology.close()
       else scopeEnd.addEventListener("abort", () => topology.close())
-      return { logs, topology }
+      return { logs, topology, poll: new Poll() }
     })
   )
-  const { logs, topology } = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
+  const { logs, poll, topology } = yield* Effect.mapError(
+    topologies.use([settings], discovered),
+    openingError(storeLabel)
+  )
   const connected = retryWhileUnreachable(() => connect(topology, keys, database))
   const connection = yield* Effect.mapError(connected, openingError(storeLabel))
   yield* Effect.addFinalizer(() => Effect.sync(() => connection.close()))
   const runSync = Effect.runSyncWith(yield* Effect.context<never>())
   connection.onPolling = () => runSync(warnOnce(pollingWarning, `${storeLabel}: `))
-  return { connection, logs, storeLabel, failoverMillis: topology.failoverMillis?.() }
+  return { connection, logs, poll, storeLabel, failoverMillis: topology.failoverMillis?.() }
 })
 
 const pollingWarning =

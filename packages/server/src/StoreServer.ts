@@ -15,7 +15,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as Layer from "effect/Layer"
-import * as Schedule from "effect/Schedule"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
@@ -210,18 +209,16 @@ const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unk
   collections: C & Check<C>,
   options: MountOptions<unknown>
 ) {
-  const { accepting, isIdle, server } = makeMount(options.path)
+  const { accepting, server } = makeMount(options.path)
   // A mounted server does not know the address that it listens on. So it gets a placeholder as its `host`. That is no
   // loopback address, so the checks of tokens treat the server as open to a network, and their messages show this text.
-  const mounted = { ...options, mount: server, isIdle, isMounted: true, host: "your HTTP server" }
+  const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
   yield* Effect.provideContext(serveApi<C>(collections, mounted), yield* Layer.build(layerServing(options)))
   return yield* accepting
 })
 
 type AllOptions = OptionsWithCollections<unknown> & {
   readonly mount?: SocketServer.SocketServer["Service"]
-  /** A process may have a mounted server for each tenant. So one without clients does not probe its store. */
-  readonly isIdle?: () => boolean
 }
 
 /** Serves an API from `Store`, whose backend is `Backend`, until the scope ends. */
@@ -257,8 +254,9 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
   const ofStore = (yield* Backend).capabilities.failoverMillis
   // A failover can't be faster than the store's own.
   const failoverMillis = ofStore === undefined ? options.failoverMillis : Math.max(ofStore, options.failoverMillis ?? 0)
-  const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis), options.isIdle)
-  const storeOf = yield* storesOf(options)
+  const watch = yield* watchStore(timeoutsOf(failoverMillis))
+  const { isLate, lost, refusing } = watch
+  const storeOf = yield* storesOf(options, watch.untilInUse)
   const workload = new Workload(options)
   const own = yield* Store
   const contextOf = (identity: Identity) =>
@@ -267,7 +265,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
     ).pipe(Context.add(LostStore, lost), Context.add(RefusalsStore, own))
   const watchSocket = options.login && (yield* followDisconnects)
-  return yield* listen({ ...options, port, watchSocket, webSockets }, contextOf, () => ({
+  return yield* listen({ ...options, port, watch, watchSocket, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(lost() !== undefined && { hasLostStore: true }),
     ...(failoverMillis !== undefined && { failoverMillis })
@@ -275,7 +273,10 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
 })
 
 /** Returns the store that each client sees. */
-const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: AllOptions) {
+const storesOf = Effect.fnUntraced(function* (
+  { admin, audit, login, users }: AllOptions,
+  untilInUse: Effect.Effect<void>
+) {
   const backend = yield* Backend
   const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
@@ -286,9 +287,11 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   // The server does the cleanup for users. An end user's `Store` closes when that user has left, and so can't do it.
   if ((admin ?? users ?? login) !== undefined) yield* superviseUsers
   // Processes write reports, which are rolled up into a history. The processes of users may not read that history, so
-  // the server does the roll-up for them.
-  if (users !== undefined)
-    yield* Effect.forkScoped(Effect.schedule(Effect.ignore(rollUpReports(store.engine)), Schedule.spaced("1 minute")))
+  // the server does the roll-up for them, while it has clients.
+  if (users !== undefined) {
+    const rollUp = Effect.delay(Effect.ignore(rollUpReports(store.engine)), "1 minute")
+    yield* Effect.forkScoped(Effect.forever(Effect.andThen(untilInUse, rollUp)))
+  }
   const refused = refusals()
   return (identity: Identity) => {
     const recorded = schemaNumber === undefined ? served : withAuditLog(served, identity, schemaNumber)

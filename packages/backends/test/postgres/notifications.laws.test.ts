@@ -6,7 +6,7 @@ import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/test/until"
 import { registerListenerSql } from "../../src/internal/postgres/sql/listenersSql.ts"
-import { listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
+import { channelTagOf, listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
@@ -14,6 +14,18 @@ import { Wiretap } from "./wiretap.ts"
 
 const [mails, users] = [encode(["mails"]), encode(["users"])]
 const namespace = "t\u00e9nant"
+const usersTag = channelTagOf(namespace, users)
+
+/** Follows the channels that begin with these keys. */
+const follow = Effect.fnUntraced(function* (client: Client, starts: ReadonlyArray<string>) {
+  const ranges = starts.map((start) => ({ start, end: prefixEnd(start) }))
+  return yield* client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(
+    Stream.filter((change) => change._tag !== "Progress"),
+    Stream.toQueue({ capacity: "unbounded" })
+  )
+})
+
+const maps = (length: number) => Array.from({ length }, (_, i) => encode([`map ${i}`]))
 
 onPostgres("notifications", ({ fresh, url }) => {
   it.live(
@@ -37,30 +49,52 @@ onPostgres("notifications", ({ fresh, url }) => {
       })
   )
 
-  it.live("a new stream does not wait until the process has left all channels of a closed store", () =>
+  it.live("a process listens to at most 256 names, asks for them together, and leaves unused ones together", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
       const options = { ...tap.options, schema: fresh().schema, pollMillis: 3_600_000 }
-      const follow = Effect.fnUntraced(function* (client: Client, count: number) {
-        const starts = Array.from({ length: count }, (_, i) => encode([`map ${i}`]))
-        const ranges = starts.map((start) => ({ start, end: prefixEnd(start) }))
-        return client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(Stream.runDrain)
-      })
+      const staying = new Client(yield* PostgresBackend.make({ ...options, namespace }))
+      const commits = yield* follow(staying, [users])
       const closing = yield* Scope.fork(yield* Effect.scope)
-      const old = new Client(yield* Scope.provide(PostgresBackend.make({ ...options, namespace }), closing))
-      const later = yield* follow(new Client(yield* PostgresBackend.make(options)), 1)
-      yield* Effect.forkIn(yield* follow(old, 20), closing)
+      const names = new Set([listenNameOf(options.schema, usersTag)])
+      for (const other of ["a", "b", "c"]) {
+        const client = new Client(yield* Scope.provide(PostgresBackend.make({ ...options, namespace: other }), closing))
+        yield* Scope.provide(follow(client, maps(200)), closing)
+        for (const start of maps(200)) names.add(listenNameOf(options.schema, channelTagOf(other, start)))
+      }
+      assert.isAtMost(names.size, 256)
+      const count = (verb: string) => tap.listens.flat().filter((each) => each.startsWith(verb)).length
       // The process also listens to the name of the schema.
-      yield* until(() => tap.listens.length === 21)
+      yield* until(() => count("LISTEN") === names.size + 1)
+      assert.isBelow(tap.listens.length, 30)
 
-      tap.holdResponses()
       yield* Scope.close(closing, Exit.void)
-      tap.listens.length = tap.calls.length = 0
-      yield* Effect.forkScoped(later)
-      yield* until(() => tap.calls.includes("read_log"))
-      tap.releaseResponses()
-      yield* until(() => tap.listens.includes("LISTEN"))
-      assert.isBelow(tap.listens.indexOf("LISTEN"), 5)
+      yield* until(() => count("UNLISTEN") === names.size - 1)
+      assert.isBelow(tap.listens.length, 35)
+      const writer = new Client(yield* PostgresBackend.make({ url: url(), schema: options.schema, namespace }))
+      yield* writer.set(users, "")
+      assert.include(yield* Queue.take(commits), { version: yield* writer.version })
+    })
+  )
+
+  it.live("a commit on another channel with the same name makes no stream read the log", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const { schema } = fresh()
+      const nameOf = (start: string) => listenNameOf(schema, channelTagOf(namespace, start))
+      const twin = maps(5000).find((start) => nameOf(start) === nameOf(users))!
+      const reader = yield* PostgresBackend.make({ ...tap.options, schema, namespace, pollMillis: 3_600_000 })
+      const writer = new Client(yield* PostgresBackend.make({ url: url(), schema, namespace }))
+      const commits = yield* follow(new Client(reader), [users])
+      const reads = Effect.gen(function* () {
+        tap.calls.length = 0
+        // Each commit gets a notification of its own.
+        for (let i = 0; i < 10; i++) yield* Effect.delay(writer.set(twin, `${i}`), 10)
+        yield* Effect.andThen(writer.set(users, ""), Queue.take(commits))
+        return tap.calls.filter((call) => call === "read_log").length
+      })
+      // At first the process does not listen yet.
+      yield* until(reads, (count) => count === 1)
     })
   )
 
@@ -73,7 +107,7 @@ onPostgres("notifications", ({ fresh, url }) => {
       yield* connection.query(registerListenerSql(`"${schema}"`))
       // From this commit, the process learns that somebody listens.
       yield* writer.set(mails, "")
-      const heard = yield* connection.listen(listenNameOf(schema, namespace, users))
+      const heard = yield* connection.listen(listenNameOf(schema, usersTag))
       const announcedAhead = Effect.gen(function* () {
         yield* Effect.andThen(Effect.sleep(20), Queue.clear(heard))
         const request = writer.request(yield* writer.version, [{ _tag: "Add", key: users, delta: 1 }])
@@ -82,7 +116,7 @@ onPostgres("notifications", ({ fresh, url }) => {
         const early = yield* Effect.timeoutOption(Queue.take(heard), 1000)
         tap.releaseResponses()
         yield* Fiber.join(commit)
-        return Option.getOrUndefined(early)?.payload === `${tagOf(namespace)}:${yield* writer.version}`
+        return Option.getOrUndefined(early)?.payload === `${usersTag}:${yield* writer.version}`
       })
       // On a busy machine, the last notification may still be on its way.
       yield* until(announcedAhead, (wasAhead) => wasAhead)
@@ -137,10 +171,10 @@ onPostgres("notifications", ({ fresh, url }) => {
       const connection = yield* (yield* PgConnection.make({ url: Redacted.make(options.url) })).pin
       yield* connection.query(registerListenerSql(`"${options.schema}"`))
       const all = yield* connection.listen(options.schema)
-      const ofUsers = yield* connection.listen(listenNameOf(options.schema, namespace, users))
+      const ofUsers = yield* connection.listen(listenNameOf(options.schema, usersTag))
       for (let i = 0; i < 40; i++) yield* writer.set(mails, "x".repeat(bytes))
       yield* writer.set(users, "")
-      assert.strictEqual((yield* Queue.take(ofUsers)).payload, `${tagOf(namespace)}:${yield* writer.version}`)
+      assert.strictEqual((yield* Queue.take(ofUsers)).payload, `${usersTag}:${yield* writer.version}`)
       yield* until(() => Queue.sizeUnsafe(all) >= 3)
       const heard = yield* Queue.takeAll(all)
       assert.isAtMost(heard.length, 6)

@@ -8,8 +8,8 @@ export class Wiretap {
   maxConnections = 0
   /** The function of each statement that was sent, such as `commit_batch`. */
   readonly calls: Array<string> = []
-  /** `LISTEN` or `UNLISTEN`, for each of these statements. */
-  readonly listens: Array<string> = []
+  /** For each statement with `LISTEN` or `UNLISTEN`, those that it has, with their names. */
+  readonly listens: Array<ReadonlyArray<string>> = []
   /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
   readonly options: { readonly client: { readonly config: object }; readonly replyMillis: number }
   private readonly sockets = new Set<net.Socket>()
@@ -36,7 +36,12 @@ export class Wiretap {
     const write = socket.write.bind(socket)
     socket.write = (bytes: Uint8Array) => {
       const text = Buffer.from(bytes.subarray(0, 200)).toString("latin1")
-      this.listens.push(...(text.match(/(UN)?LISTEN/g) ?? []))
+      const listens =
+        text.includes("LISTEN") &&
+        Buffer.from(bytes)
+          .toString("latin1")
+          .match(/(UN)?LISTEN [\w"]+/g)
+      if (listens) this.listens.push(listens)
       const name = /pg_notify|\w+(?=\(\$1)/.exec(text)?.[0]
       if (name !== undefined) this.calls.push(name)
       return write(bytes)

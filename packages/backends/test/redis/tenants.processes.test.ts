@@ -6,8 +6,8 @@ import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effec
 import { DJobs, DMap, Namespaces, Partitions, Store, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { patientMillis } from "@weft/domain/test/patience"
-import { quietMillis } from "../../src/internal/redis/Pushes.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
+import { pollMillis } from "../../src/internal/redis/Poll.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
 import { withRedis } from "../services/onRedis.ts"
@@ -54,13 +54,46 @@ const following = Effect.fnUntraced(function* (client: Client) {
   return yield* Stream.toQueue(client.store.changes({ from: yield* client.version, values: false }), { capacity: 100 })
 })
 
+const sharePoll = Effect.fnUntraced(function* (url: string, nodes: ReadonlyArray<RedisServer>) {
+  const total = (name: string) => Effect.promise(() => Promise.all(nodes.map((node) => statOf(node, name))).then(sum))
+  const clients = yield* Effect.forEach(numbers(12), (n) =>
+    open({ url, namespace: `polled ${n}`, replyMillis: patientMillis })
+  )
+  const changes = yield* Effect.forEach(clients, following)
+  /** Counts the calls of single stores, until each node has had two more polls. */
+  const ownCalls = Effect.gen(function* () {
+    const [before, polls] = [yield* total("cmdstat_evalsha:calls"), yield* total("cmdstat_eval:calls")]
+    yield* untilStat(nodes, "cmdstat_eval:calls", (count) => count >= polls + 2 * nodes.length)
+    assert.isBelow((yield* total("cmdstat_eval:calls")) - polls, clients.length)
+    return (yield* total("cmdstat_evalsha:calls")) - before
+  })
+  // At first, the streams read the log.
+  assert.strictEqual(yield* Effect.repeat(ownCalls, { until: (count) => count === 0, times: 3 }), 0)
+
+  const mute = ["mute", "on", ">secret", "allkeys", "+@all", "resetchannels"]
+  for (const node of nodes) yield* ask(node, "ACL", "SETUSER", ...mute)
+  const writer = yield* open({
+    url: url.replace("//", "//mute:secret@"),
+    namespace: "polled 7",
+    replyMillis: patientMillis
+  })
+  yield* writer.set("a", "1")
+  assert.strictEqual((yield* Queue.take(changes[7]!))._tag, "Commit")
+})
+
 withRedis("a Redis Cluster of three", () => {
   let cluster: RedisCluster
   // A stalled machine must not make a node count as failed.
   beforeAll(async () => void (cluster = await startCluster(3, 0, { "cluster-node-timeout": 60_000 })))
   afterAll(() => cluster?.remove())
   const stats = (name: string) => Effect.promise(() => Promise.all(cluster.nodes.map((node) => statOf(node, name))))
-  const scripts = Effect.map(stats("cmdstat_evalsha:calls"), sum)
+  const scripts = Effect.map(Effect.forEach(["cmdstat_evalsha:calls", "cmdstat_eval:calls"], stats), (all) =>
+    sum(all.flat())
+  )
+
+  it.live("tenants that wait share one poll on each node, which finds a commit that was not pushed", () =>
+    sharePoll(cluster.url, cluster.nodes)
+  )
 
   it.live(
     `${tenantCount} tenants share their connections, need 100 kB each at most, and send nothing while idle`,
@@ -80,10 +113,10 @@ withRedis("a Redis Cluster of three", () => {
         yield* inEach(() => use)
         assert.isBelow((usedBytes() - bytes) / tenantCount, 100_000)
 
-        // A store that waits calls the server every `quietMillis`.
+        // A store that waits is polled every `pollMillis`.
         const calls = Effect.zipWith(
           scripts,
-          Effect.delay(scripts, quietMillis + 500),
+          Effect.delay(scripts, pollMillis + 500),
           (before, after) => after - before
         )
         assert.strictEqual(yield* Effect.repeat(calls, { until: (count) => count === 0, times: 5 }), 0)
@@ -190,6 +223,10 @@ withRedis("a Redis Cluster of three", () => {
 })
 
 withRedis("stores that share a server", () => {
+  it.live("those that wait share one poll, which finds a commit that was not pushed", () =>
+    Effect.flatMap(serverOf(), (server) => sharePoll(server.url, [server]))
+  )
+
   it.live("one that is corrupt, denied, closed or sent nonsense leaves the others alone", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()

@@ -90,6 +90,11 @@ export interface Capabilities {
   readonly movedTo?: string | undefined
   /** Whether the store's server is known to keep nothing on a disk. A store moves there only if forced. */
   readonly isDiskless?: boolean | undefined
+  /**
+   * Returns the same object for all stores of this process that now share their connections. Weft's servers then take
+   * turns to probe these stores, instead of each probing its own.
+   */
+  readonly connections?: (() => object) | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

@@ -1,6 +1,6 @@
 /**
  * Tells other processes of this process's commits, by PostgreSQL's `NOTIFY`. `Notifier.ts` receives these
- * notifications. Any role may listen, so each has only a version and the *tag* of its store, a hash of the namespace.
+ * notifications. Any role may listen, so each has only a version and a *tag*, a hash of its store and channel (`tags.ts`).
  *
  * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own,
  * which is normally sent after the response to the commit.
@@ -18,7 +18,7 @@ import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { type Behind, type Server, withRealClock } from "./connections/Server.ts"
 import { quoted } from "./sql/schemaSql.ts"
-import { listenNameOf, tagOf } from "./tags.ts"
+import { channelTagOf, listenNameOf, tagOf } from "./tags.ts"
 
 export interface Announcer {
   /**
@@ -42,11 +42,9 @@ const maxWritesAhead = 256
 const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
 
 /** Announces the durable version of a store, and returns it. */
-const notifyBehindSql = (
-  schema: string
-): string => `select count(pg_notify(name, $2::text || ':' || version::bigint))::int,
+const notifyBehindSql = (schema: string): string => `select count(pg_notify(name, tag || ':' || version::bigint))::int,
   max(version) as version
-from unnest(${quoted(schema)}.read_versions(array[$1::text])) v(version), unnest($3::text[]) n(name)
+from unnest(${quoted(schema)}.read_versions(array[$1::text])) v(version), unnest($2::text[], $3::text[]) n(name, tag)
 where version is not null`
 
 /** Keys on the channels that a write is likely to change. Only the server knows all keys. */
@@ -101,11 +99,12 @@ class Outbox implements Announcer {
     if (count === 0 || count > maxWritesAhead) return undefined
     this.lastSentMillis = performance.now()
     const channels = [...new Set(requests.flatMap(({ writes }) => writes.flatMap(keysOf)).flatMap(channelsOf))]
-    const names = channels.map((channel) => listenNameOf(schema, namespace, channel))
+    const tags = channels.map((channel) => channelTagOf(namespace, channel))
+    const names = tags.map((tag) => listenNameOf(schema, tag))
     const ids = new Set(channels.map((channel) => idOf(namespace, channel)))
     return (query) => {
       isAnswered.closeUnsafe()
-      const sent = Effect.map(query(notifyBehindSql(schema), [namespace, tagOf(namespace), names]), ({ rows }) => {
+      const sent = Effect.map(query(notifyBehindSql(schema), [namespace, names, tags]), ({ rows }) => {
         const version = Number(rows[0]!["version"] ?? -1)
         this.sentBehind = { ids, version }
         for (const id of ids) if ((pending.get(id)?.version ?? Infinity) <= version) pending.delete(id)
@@ -126,10 +125,12 @@ class Outbox implements Announcer {
       return Effect.void
     }
     this.lastSentMillis = performance.now()
-    const names = announced.map(([, { channel, namespace }]) =>
-      channel === undefined ? schema : listenNameOf(schema, namespace, channel)
-    )
-    const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
+    const [names, payloads]: [Array<string>, Array<string>] = [[], []]
+    for (const [, { channel, namespace, version }] of announced) {
+      const tag = channel === undefined ? tagOf(namespace) : channelTagOf(namespace, channel)
+      names.push(channel === undefined ? schema : listenNameOf(schema, tag))
+      payloads.push(`${tag}:${version}`)
+    }
     return Effect.map(Effect.ignore(this.server.query(notifySql, [names, payloads])), () => {
       for (const [id, entry] of announced) {
         // If a newer version for this channel came in meanwhile, it stays pending. It moves to the end of the map, so

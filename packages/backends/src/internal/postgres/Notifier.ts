@@ -5,11 +5,12 @@
  * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
  * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
  *
- * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the
- * commits that concern it. Each process also listens to the name of the schema. New epochs are announced there, and now
- * and then the current version (`logSql.ts`).
+ * The channels of all stores (`core/keys/Channels.ts`) are spread over 256 names for `LISTEN`. So a process with few
+ * channels hears of few other commits, and one with a thousand stores needs no more names than one with a hundred. The
+ * payload names the store and the channel, so a commit wakes only the watchers that it concerns. Each process also
+ * listens to the name of the schema. New epochs are announced there, and now and then the current version (`logSql.ts`).
  *
- * The inbox of each queue has a name for `LISTEN`, too. The SQL function `add_job` notifies it, but only while a worker
+ * The inbox of each queue has a name of its own. The SQL function `add_job` notifies it, but only while a worker
  * waits for such a notification to relay the jobs (`inboxLocks.ts`). This notification is part of the caller's
  * transaction, because no code of Weft runs after that transaction.
  */
@@ -26,12 +27,13 @@ import type { Channel } from "@weft/domain/core/keys/Channels"
 import { type Announcer, makeAnnouncer } from "./Announcer.ts"
 import { bytesOf } from "./columns.ts"
 import type { Connection, Endpoint } from "./connections/Endpoint.ts"
+import { listenToNames } from "./connections/listenNames.ts"
 import { type Server, withRealClock } from "./connections/Server.ts"
 import { listenToInbox, type Relay } from "./inbox/inboxLocks.ts"
 import { callFailed } from "./postgresError.ts"
 import { registerListenerSql } from "./sql/listenersSql.ts"
 import { quoted } from "./sql/schemaSql.ts"
-import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
+import { channelTagOf, inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
 
 export interface Options {
   readonly server: Server
@@ -83,7 +85,10 @@ const pollMillisPerStore = 0.5
 /** The `application_name` of a listening connection. All users of the server can see it. */
 const listenerName = "weft listener"
 
-/** How long the listening connection stays after the last watcher, and how long after a failure it comes back. */
+/**
+ * How long the listening connection stays after the last watcher, and how long after a failure it comes back. A name
+ * for `LISTEN` stays up to as long after its last watcher, because the next wait often needs it again.
+ */
 const lingerMillis = 10_000
 const reconnectMillis = 1000
 
@@ -96,43 +101,59 @@ const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void
   }
 }
 
-const isOfInbox = (watcher: Watcher | InboxWatcher): watcher is InboxWatcher => "queue" in watcher
+/** Watchers by their names for `LISTEN`. */
+class ByName<A> {
+  readonly all = new Map<string, Set<A>>()
+  /** Open when `all` has got a name, or has lost one. */
+  readonly hasChanged = Latch.makeUnsafe()
+
+  add(name: string, watcher: A): () => void {
+    if (!this.all.has(name)) this.hasChanged.openUnsafe()
+    const remove = addTo(this.all, name, watcher)
+    return () => {
+      remove()
+      if (!this.all.has(name)) this.hasChanged.openUnsafe()
+    }
+  }
+
+  get(name: string): ReadonlyArray<A> {
+    return [...(this.all.get(name) ?? [])]
+  }
+}
 
 class Watchers {
-  /** By the tags of their stores, which are the hashes that notifications carry (`tags.ts`). */
-  readonly byTag = new Map<string, Set<Watcher>>()
-  /** By the names of their channels. */
-  readonly byName = new Map<string, Set<Watcher | InboxWatcher>>()
-  /** Open when `byName` has changed. */
-  readonly hasOtherNames = Latch.makeUnsafe()
+  readonly stores = new Set<Watcher>()
+  /** By the tags of their stores, and by those of their channels. Notifications carry these hashes (`tags.ts`). */
+  private readonly byTag = new Map<string, Set<Watcher>>()
+  readonly channels = new ByName<Watcher>()
+  readonly inboxes = new ByName<InboxWatcher>()
   isListening = false
   /** Ends the wait for the next poll. */
   readonly pollNow = Latch.makeUnsafe()
 
   add(watcher: Watcher): () => void {
-    return addTo(this.byTag, tagOf(watcher.namespace), watcher)
-  }
-
-  addName(name: string, watcher: Watcher | InboxWatcher): () => void {
-    // The set gets a copy of the watcher, because one watcher may add the same channel twice, once with values and once
-    // without. Removing one of the two must leave the other.
-    const remove = addTo(this.byName, name, { ...watcher })
-    this.hasOtherNames.openUnsafe()
+    this.stores.add(watcher)
+    const remove = addTo(this.byTag, tagOf(watcher.namespace), watcher)
     return () => {
+      this.stores.delete(watcher)
       remove()
-      this.hasOtherNames.openUnsafe()
     }
   }
 
-  /** The payload is `tag:version`. `name` is that of a channel, or `undefined` for the name of the schema. */
-  notify(name: string | undefined, payload: string): void {
-    const [tag = "", version] = payload.split(":")
-    for (const watcher of (name === undefined ? this.byTag.get(tag) : this.byName.get(name)) ?? [])
-      if (!isOfInbox(watcher) && Number(version) > watcher.version()) watcher.wake(Number(version))
+  addChannel(schema: string, channel: Channel, watcher: Watcher): () => void {
+    // The sets get a copy of the watcher, because one watcher may add the same channel twice, once with values and once
+    // without. Removing one of the two must leave the other.
+    const copy = { ...watcher }
+    const tag = channelTagOf(watcher.namespace, channel)
+    const removals = [addTo(this.byTag, tag, copy), this.channels.add(listenNameOf(schema, tag), copy)]
+    return () => removals.forEach((remove) => remove())
   }
 
-  inboxesOf(name: string): ReadonlyArray<InboxWatcher> {
-    return [...(this.byName.get(name) ?? [])].filter(isOfInbox)
+  /** The payload is `tag:version`. */
+  notify(payload: string): void {
+    const [tag = "", version] = payload.split(":")
+    for (const watcher of this.byTag.get(tag) ?? [])
+      if (Number(version) > watcher.version()) watcher.wake(Number(version))
   }
 
   setListening(isListening: boolean): void {
@@ -141,32 +162,53 @@ class Watchers {
   }
 }
 
-/** Keeps the names to which a connection listens the same as those of the watchers. */
-const listenToChannels = Effect.fnUntraced(function* (connection: Connection, watchers: Watchers) {
-  const fibers = yield* FiberMap.make<string, never, SqlError>()
-  const receive = Effect.fnUntraced(function* (name: string) {
-    if (watchers.inboxesOf(name).length > 0)
-      return yield* listenToInbox(connection, name, {
-        wake: () => watchers.inboxesOf(name).forEach(({ wake }) => wake()),
-        isBusy: () => watchers.inboxesOf(name).some(({ isBusy }) => isBusy())
-      })
-    const notifications = yield* connection.driver.listen(name)
-    // Wakes the watchers once. A commit may have come after their last read of the log, and before this `LISTEN`.
-    for (const watcher of watchers.byName.get(name) ?? []) watcher.wake()
-    return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(name, payload)))
-  }, Effect.scoped)
+/** Keeps a connection listening to the names of the watched channels. One statement has all names that are new. */
+const listenToChannels = (
+  change: Effect.Success<ReturnType<typeof listenToNames>>["change"],
+  channels: Watchers["channels"]
+): Effect.Effect<never, SqlError> => {
+  const listened = new Set<string>()
+  /** When the unused names are left, in the time of `performance.now()`. */
+  let leaveAtMillis: number | undefined
   const update = Effect.gen(function* () {
-    watchers.hasOtherNames.closeUnsafe()
-    for (const name of watchers.byName.keys())
-      if (!FiberMap.hasUnsafe(fibers, name)) yield* FiberMap.run(fibers, name, receive(name))
-    // Each `UNLISTEN` takes a round trip, and stores that close together leave thousands of names. New names go first,
-    // because their watchers have only the poll until then.
-    for (const [name] of Array.from(fibers)) {
-      if (watchers.byName.has(name)) continue
-      yield* FiberMap.remove(fibers, name)
-      if (watchers.hasOtherNames.isOpen()) break
+    channels.hasChanged.closeUnsafe()
+    const added = [...channels.all.keys()].filter((name) => !listened.has(name))
+    const unused = [...listened].filter((name) => !channels.all.has(name))
+    const removed = performance.now() >= (leaveAtMillis ?? Infinity) ? unused : []
+    leaveAtMillis = unused.length > removed.length ? (leaveAtMillis ?? performance.now() + lingerMillis) : undefined
+    if (added.length + removed.length > 0) yield* change(added, removed)
+    for (const name of removed) listened.delete(name)
+    for (const name of added) {
+      listened.add(name)
+      // A commit may have come after the watcher's last read of the log, and before this `LISTEN`.
+      for (const watcher of channels.get(name)) watcher.wake()
     }
-    yield* watchers.hasOtherNames.await
+    const changed = channels.hasChanged.await
+    yield* leaveAtMillis === undefined ? changed : Effect.timeoutOption(changed, leaveAtMillis - performance.now())
+  })
+  return Effect.forever(update)
+}
+
+/** Keeps a connection listening to the watched inboxes. */
+const listenToInboxes = Effect.fnUntraced(function* (connection: Connection, inboxes: Watchers["inboxes"]) {
+  const fibers = yield* FiberMap.make<string, never, SqlError>()
+  const receive = (name: string) =>
+    listenToInbox(connection, name, {
+      wake: () => inboxes.get(name).forEach(({ wake }) => wake()),
+      isBusy: () => inboxes.get(name).some(({ isBusy }) => isBusy())
+    })
+  const update = Effect.gen(function* () {
+    inboxes.hasChanged.closeUnsafe()
+    for (const name of inboxes.all.keys())
+      if (!FiberMap.hasUnsafe(fibers, name)) yield* FiberMap.run(fibers, name, receive(name))
+    // Leaving an inbox takes two round trips, and stores that close together leave thousands. New ones go first,
+    // because their rows wait until then.
+    for (const [name] of Array.from(fibers)) {
+      if (inboxes.all.has(name)) continue
+      yield* FiberMap.remove(fibers, name)
+      if (inboxes.hasChanged.isOpen()) break
+    }
+    yield* inboxes.hasChanged.await
   })
   return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
 })
@@ -177,12 +219,16 @@ const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => 
   const receive = Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
     const connection = yield* Scope.provide(endpoint.connect({ listenerName }), scope)
-    const notifications = yield* connection.driver.listen(schema)
+    const { change, notifications } = yield* listenToNames(connection, schema)
     yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
     watchers.setListening(true)
     hasWarned = false
-    const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
-    const receiveAll = Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
+    const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(payload))
+    const receiveAll = Effect.raceAllFirst([
+      Effect.forever(receiveOne),
+      listenToChannels(change, watchers.channels),
+      listenToInboxes(connection, watchers.inboxes)
+    ])
     // When it stops listening, the driver sends `UNLISTEN`, and waits up to 5 seconds if the server is silent. Closing
     // the connection first avoids that wait.
     return yield* Effect.onExit(receiveAll, (exit) => Scope.close(scope, exit))
@@ -216,14 +262,14 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   const waitMillis = Math.max(
     pollMillis,
     watchers.isListening ? listeningPollMillis : 0,
-    watchers.byTag.size * pollMillisPerStore
+    watchers.stores.size * pollMillisPerStore
   )
   yield* Effect.timeoutOption(watchers.pollNow.await, waitMillis)
   watchers.pollNow.closeUnsafe()
-  const all = [...watchers.byTag.values()].flatMap((sameTag) => [...sameTag])
+  const all = [...watchers.stores]
   // The inboxes are polled only while there is no listening connection. That connection notices every new row.
-  const inboxes = (watchers.isListening ? [] : [...watchers.byName.keys()])
-    .flatMap((name) => watchers.inboxesOf(name))
+  const inboxes = (watchers.isListening ? [] : [...watchers.inboxes.all.values()])
+    .flatMap((sameName) => [...sameName])
     .flatMap((watcher) => watcher.ranges().map((range) => ({ ...watcher, ...range })))
   if (all.length + inboxes.length === 0) return
   const { has_rows: hasRows, versions } = yield* server
@@ -258,12 +304,11 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
     watch: Effect.fnUntraced(function* (watcher) {
       yield* inScope(() => watchers.add(watcher))
       yield* withRealClock(RcRef.get(running))
-      return (channel) =>
-        inScope(() => watchers.addName(listenNameOf(options.schema, watcher.namespace, channel), watcher))
+      return (channel) => inScope(() => watchers.addChannel(options.schema, channel, watcher))
     }),
     watchInbox: Effect.fnUntraced(function* (watcher) {
       const name = inboxNameOf(quoted(options.schema), watcher.namespace, watcher.queue)
-      yield* inScope(() => watchers.addName(name, watcher))
+      yield* inScope(() => watchers.inboxes.add(name, watcher))
       yield* withRealClock(RcRef.get(running))
       // A new `LISTEN` wakes its watchers. But the connection may listen to this name already, so wake this one here.
       watcher.wake()

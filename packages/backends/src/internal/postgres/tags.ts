@@ -15,9 +15,15 @@ export const tagOf = (namespace: string): string =>
 export const tagSql = (namespace: string): string =>
   `left(encode(sha256(convert_to(${namespace}, 'UTF8')), 'hex'), ${digits})`
 
-/** The name for `LISTEN` of one channel of a store. */
-export const listenNameOf = (schema: string, namespace: string, channel: Channel): string =>
-  `weft_${tagOf(JSON.stringify([schema, namespace, channel]))}`
+/** The name of one channel of a store in a payload. */
+export const channelTagOf = (namespace: string, channel: Channel): string => tagOf(JSON.stringify([namespace, channel]))
+
+/**
+ * The name for `LISTEN` of the channel with this tag. All channels of a schema share 256 names, because the server
+ * compares each notification with all names of each listener.
+ */
+export const listenNameOf = (schema: string, channelTag: string): string =>
+  `weft_${tagOf(schema)}_${channelTag.slice(0, 2)}`
 
 /** The name for `LISTEN` of the inbox of a queue. `schema` is quoted. */
 export const inboxNameOf = (schema: string, namespace: string, queue: string): string =>

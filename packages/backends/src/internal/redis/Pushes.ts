@@ -19,12 +19,6 @@ import { readBatch } from "./lua/readCodec.ts"
 import { failureOf, textOf } from "./redisError.ts"
 import type { Server } from "./Server.ts"
 
-/**
- * After so long without a push, the follower reads the log, in milliseconds. Pushes can end without notice, in a failover
- * or if the writer may not publish.
- */
-export const quietMillis = 3000
-
 /** Backoff after a failed subscription, or a blocking read that has brought the follower no further, in milliseconds. */
 const retryMillis = 100
 
@@ -71,7 +65,6 @@ export class Pushes {
   private leaveCommon: Promise<() => void> | undefined
   /** The batch of which further messages will come. */
   private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
-  private readonly quiet: NodeJS.Timeout
   /**
    * Whether a subscription has failed, or blocking reads are in use. Pushes are ignored then. They would lack the
    * changes of some channel, and the follower takes each push as complete.
@@ -93,12 +86,10 @@ export class Pushes {
     this.server = server
     this.listener = listener
     this.onRefusal = onRefusal
-    this.quiet = setInterval(listener.wake, quietMillis)
   }
 
   close(): void {
     this.isClosed = true
-    clearInterval(this.quiet)
     void this.leaveCommon?.then((leave) => leave())
   }
 
@@ -156,7 +147,6 @@ export class Pushes {
     parts.push(readBatch(from).records)
     if (later.some((name) => this.names.has(name))) return
     this.open = undefined
-    this.quiet.refresh()
     this.listener.push(
       unpublished,
       version,

@@ -23,6 +23,7 @@ import { Reader, Writer } from "../shared/msgpack.ts"
 import type { Connection, Script } from "./connections/Connection.ts"
 import { readOpened } from "./lua/luaEpoch.ts"
 import { beginList, status } from "./lua/scriptLayout.ts"
+import type { Answer } from "./Poll.ts"
 import {
   toStoreError,
   failureOf,
@@ -270,6 +271,21 @@ export class Server {
    */
   open<E>(above: Version, toError: (error: unknown) => E): Effect.Effect<void, E> {
     return this.call({ ...this.statusCall, above }, ignore, toError)
+  }
+
+  /**
+   * Takes the server's time from a poll that has found the store unchanged. So the first call after a rest need not ask
+   * for it. The answer counts from when the poll was sent, because the server may have been paused and replaced since.
+   */
+  readonly confirm = ({ clockMillis, serverId, tookMillis }: Answer): void => {
+    const sentMillis = performance.now() - tookMillis
+    // After a failure, only a call of the store itself decides whether to wait for `settleMillis`.
+    if (serverId !== this.id || this.hasFailed || sentMillis < this.lastAnswerMillis) return
+    const { clock } = this.options
+    this.clockMillis = clockMillis
+    this.lastAnswerMillis = sentMillis
+    this.known.note(this.known.version, clockMillis)
+    clock.observe(clockMillis, clock.monotonicMillis() - tookMillis)
   }
 
   /** The time by the server's clock after which a call must do nothing. */

@@ -177,7 +177,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    const relay = new Relay(this.catchUp.inbox)
+    const relay = new Relay(this.catchUp.inbox, () => this.catchUp.isEnabled)
     this.#maintenance = new Maintenance(base, cells, relay, this.#taker.setAside, settings)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))

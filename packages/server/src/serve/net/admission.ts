@@ -58,6 +58,8 @@ export interface Options {
   readonly contextOf: (caller: Caller) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
+  /** Runs before an admitted client is told the `state`. */
+  readonly onAdmitted?: ((socket: net.Socket) => Effect.Effect<void>) | undefined
   /** See `keepAlive`. */
   readonly withKeepAlive: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }
@@ -129,7 +131,7 @@ const admitter = (options: Options) => {
       (knowsToken, claims) =>
         Effect.tap(identify(socket, knowsToken, claims, waitFor), ({ _tag, user }) => {
           if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
-          return enter(socket, user, context)
+          return Effect.andThen(enter(socket, user, context), () => options.onAdmitted?.(socket) ?? Effect.void)
         }),
       (caller) => ({
         ...state(),

@@ -9,6 +9,7 @@
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import { constPing, constPong } from "effect/rpc/RpcMessage"
 import * as Socket from "effect/socket/Socket"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
@@ -48,7 +49,8 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
 })
 
 /**
- * Starts a periodic check of all connections, and returns the function that wraps each new connection.
+ * Starts a periodic check of all connections, and returns the function that wraps each new connection. The
+ * check rests while it has no connection to look at. `onLate` registers what ends that rest when the store is late.
  *
  * Normally, the check sends a pong on each connection that has received bytes and sent none. It does not wait for a
  * ping, because that may be stuck behind a long message for minutes.
@@ -58,7 +60,10 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
  *
  * `stream` is the `socket` itself for TCP, or else the WebSocket on top of it.
  */
-export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) {
+export const keepAlive = Effect.fnUntraced(function* (
+  state: () => ServerState,
+  onLate?: (listener: () => void) => void
+) {
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
   const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
@@ -68,6 +73,8 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
    * idle pages would take 10 ms of each second.
    */
   const watched = new Set<Counted>()
+  const needsCheck = Latch.makeUnsafe()
+  onLate?.(() => all.size > 0 && needsCheck.openUnsafe())
   const notify = yield* notifying(all)
   const acknowledge = Effect.sync(() => {
     notify(state())
@@ -83,8 +90,10 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
       before.read = socket.bytesRead
       before.written = socket.bytesWritten
     }
+    if (watched.size === 0) needsCheck.closeUnsafe()
   })
-  yield* Effect.forkScoped(Effect.forever(Effect.delay(acknowledge, timeoutsOf(state().failoverMillis).checkMillis)))
+  const check = Effect.delay(acknowledge, timeoutsOf(state().failoverMillis).checkMillis)
+  yield* Effect.forkScoped(Effect.forever(needsCheck.whenOpen(check)))
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
     state().isLate === true
@@ -96,6 +105,7 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
   return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
     const counted = { socket, stream, read: socket.bytesRead, written: socket.bytesWritten }
     for (const set of socket.closed ? [] : [all, watched]) set.add(counted)
+    needsCheck.openUnsafe()
     socket.once("close", () => {
       all.delete(counted)
       watched.delete(counted)
@@ -106,6 +116,7 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
         if (watched.has(counted) || !all.has(counted)) return
         counted.written = socket.bytesWritten
         watched.add(counted)
+        needsCheck.openUnsafe()
       })
     }
     return Socket.make({

@@ -27,6 +27,7 @@ import {
   unauthenticatedOf
 } from "./connectionLimits.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
+import type { StoreWatch } from "../store/storeWatch.ts"
 import { keepAlive } from "./keepAlive.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { acceptWebSockets, PendingUpgrade, type WebSocketOptions } from "./webSockets.ts"
@@ -56,6 +57,8 @@ interface Options extends ListenOptions, LoginOptions, MemoryLimits {
   readonly port: number
   readonly rawStore?: boolean | undefined
   readonly webSockets?: WebSocketOptions | undefined
+  /** The watch of the server's store, if it has one. */
+  readonly watch?: Pick<StoreWatch, "addClient" | "onLate"> | undefined
   /** Needed with a `login`. */
   readonly watchSocket?: WatchSocket | undefined
 }
@@ -83,7 +86,8 @@ export const listen = Effect.fnUntraced(function* (
     login,
     maxConnections = login === undefined ? defaultMaxConnections : maxConnectionsWithLogin,
     mount,
-    port
+    port,
+    watch
   } = options
   yield* checkPort(port)
   // Without `noDelay`, a message can wait 40 ms for the acknowledgement of the one before.
@@ -123,7 +127,8 @@ export const listen = Effect.fnUntraced(function* (
   return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,
     state,
-    withKeepAlive: yield* keepAlive(state),
+    onAdmitted: watch?.addClient,
+    withKeepAlive: yield* keepAlive(state, watch?.onLate),
     unauthenticated,
     handshakeMillis,
     maxConnections,

@@ -33,12 +33,9 @@ type Accept = (request: IncomingMessage, socket: Duplex, head: Buffer, refusal?:
 
 /**
  * Returns a server without a port. `accepting` waits until it runs, and returns the function that hands it a
- * connection. `isIdle` says whether it has none.
+ * connection.
  */
-export const makeMount = (
-  path: string
-): { server: SocketServer["Service"]; accepting: Effect.Effect<Accept>; isIdle: () => boolean } => {
-  let connections = 0
+export const makeMount = (path: string): { server: SocketServer["Service"]; accepting: Effect.Effect<Accept> } => {
   const running = Deferred.makeUnsafe<Accept>()
   const server = SocketServer.of({
     address: NetAddress.unixPathAddress(path),
@@ -56,17 +53,13 @@ export const makeMount = (
               Cause.hasInterruptsOnly(cause) ? Effect.void : Effect.logError("A connection has failed", cause)
             )
           )
-          connections++
-          fork(served).addObserver(() => {
-            connections--
-            // The HTTP server can't close while one of its sockets is open.
-            socket.destroy()
-          })
+          // The HTTP server can't close while one of its sockets is open.
+          fork(served).addObserver(() => socket.destroy())
         })
         return yield* Effect.never
       }).pipe(Effect.scoped)
   })
-  return { server, accepting: Deferred.await(running), isIdle: () => connections === 0 }
+  return { server, accepting: Deferred.await(running) }
 }
 
 /** The paths of the mounts on each HTTP server, by their listeners. */

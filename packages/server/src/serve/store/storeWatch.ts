@@ -6,14 +6,20 @@
  * wait. Meanwhile their sessions would end, and with them all their locks.
  *
  * The server closes no connection for that, because the store may only be busy with a long call.
+ *
+ * A process may have a server for each tenant. So a server without clients does not probe, and those whose stores
+ * share their connections take turns (`Probe.ts`).
  */
+import type * as net from "node:net"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import { Replica } from "@weft/backends/internal"
 import { Backend } from "@weft/domain/Backend"
 import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { endsWaits, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { Probe } from "./Probe.ts"
 
 export interface StoreWatch {
   /** Whether the store is late with a response. Clients should prefer another server then. */
@@ -22,13 +28,22 @@ export interface StoreWatch {
   readonly lost: () => StoreError | undefined
   /** Wraps a store so that its calls fail at once while `lost` returns an error. */
   readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
+  /**
+   * Counts a client until its socket closes. If the server has not been probing, this waits for a probe, but at most
+   * `checkMillis`. So the handshake can tell the client whether the store is late.
+   */
+  readonly addClient: (socket: net.Socket) => Effect.Effect<void>
+  /** Waits until the server has a client. */
+  readonly untilInUse: Effect.Effect<void>
+  /** Registers a listener, which is called at least when `isLate` becomes true. */
+  readonly onLate: (listener: () => void) => void
 }
 
 /**
  * Watches the store of the context until the scope ends. Twice in each `silenceMillis`, it probes the store with a read
- * and with an empty commit. It begins no probe while `isIdle`, but goes on with one that has no answer yet.
+ * and with an empty commit. After the last client has left, it goes on only until the store has answered.
  */
-export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts, isIdle = () => false) {
+export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const read = Effect.suspend(() => backend.read({ keys: [], ranges: [] }))
@@ -37,29 +52,47 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts, isIdl
   const hasLeader = () => Option.isNone(replica) || replica.value.node.driver.raft.leader !== undefined
   const refusal = lostStore(Option.isSome(replica), timeouts.silenceMillis)
   let hasStopped = false
-  const reads = yield* missedChecksOf(
-    Effect.match(probe, {
+  // A Raft node has its own ticks anyway. Clients come to it during an election, and must not wait for a probe then.
+  let clients = Option.isSome(replica) ? 1 : 0
+  const inUse = Latch.makeUnsafe(clients > 0)
+  const listeners = new Set<() => void>()
+  const onLate = () => listeners.forEach((listener) => listener())
+  const common = { timeouts, inUse, onLate, connections: () => backend.capabilities.connections?.() }
+  const reads = new Probe({
+    ...common,
+    kind: "read",
+    isAnswered: Effect.match(probe, {
       onSuccess: hasLeader,
       onFailure: (error) => {
         hasStopped = endsWaits(error)
+        if (hasStopped) onLate()
         return !error.isRetryable
       }
-    }),
-    timeouts,
-    isIdle
-  )
+    })
+  })
   // A store may still answer reads, from a cache or a replica, while its commits hang. This one writes nothing.
   const emptyCommit = Effect.flatMap(read, ({ version }) =>
     backend.commit([{ id: undefined, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }])
   )
-  const commits = yield* missedChecksOf(Effect.as(Effect.ignore(emptyCommit), true), timeouts, isIdle)
-  const lost = () => (reads() >= checksPerSilence ? refusal : undefined)
+  const commits = new Probe({ ...common, kind: "commit", isAnswered: Effect.as(Effect.ignore(emptyCommit), true) })
+  for (const each of [reads, commits]) yield* Effect.forkScoped(each.run)
+  const lost = () => (reads.missedChecks >= checksPerSilence ? refusal : undefined)
   const unlessLost = <A>(call: () => Effect.Effect<A, StoreError>) =>
     lost() === undefined ? call() : Effect.fail(refusal)
   return {
     // Commits queue under load, so they get more time.
-    isLate: () => reads() > 0 || commits() >= checksPerSilence / 2 || hasStopped,
+    isLate: () => reads.missedChecks > 0 || commits.missedChecks >= checksPerSilence / 2 || hasStopped,
     lost,
+    addClient: (socket) =>
+      Effect.suspend(() => {
+        if (socket.closed) return Effect.void
+        socket.once("close", () => --clients === 0 && inUse.closeUnsafe())
+        clients++
+        inUse.openUnsafe()
+        return reads.isCurrent.await
+      }),
+    untilInUse: inUse.await,
+    onLate: (listener) => void listeners.add(listener),
     refusing: (store) => ({
       ...store,
       read: (request) => unlessLost(() => store.read(request)),
@@ -68,31 +101,6 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts, isIdl
     })
   } satisfies StoreWatch as StoreWatch
 })
-
-/**
- * Repeats a probe in the background. Returns a function that tells for how many intervals of `checkMillis` the present
- * probe has been without an answer.
- */
-const missedChecksOf = (
-  isAnswered: Effect.Effect<boolean>,
-  { checkMillis, silenceMillis }: Timeouts,
-  isIdle: () => boolean
-) => {
-  let missedChecks = 0
-  const count = Effect.forever(
-    Effect.delay(
-      Effect.sync(() => void missedChecks++),
-      checkMillis
-    )
-  )
-  const untilAnswered: Effect.Effect<void> = Effect.flatMap(isAnswered, (yes) =>
-    yes ? Effect.void : Effect.delay(untilAnswered, checkMillis)
-  )
-  const tick = Effect.map(Effect.raceFirst(untilAnswered, count), () => void (missedChecks = 0))
-  const unlessIdle = Effect.suspend(() => (isIdle() ? Effect.void : Effect.ignoreCause(tick)))
-  const ticks = Effect.forever(Effect.delay(unlessIdle, silenceMillis / 2))
-  return Effect.as(Effect.forkScoped(ticks), () => missedChecks)
-}
 
 const lostStore = (isRaft: boolean, millis: number): StoreError => {
   const message = isRaft

@@ -102,11 +102,17 @@ export class Connection {
   readonly isCluster: boolean
   readonly hasStore: boolean
   readonly database: number
+  /** The Redis key with the state of the store. */
+  readonly metaKey: string
+  /** Returns the primary that has the store now. */
+  readonly primary: Route["primary"]
   /** Called when the store must poll, because too many others wait in blocking reads. */
   onPolling: () => void = () => {}
 
   constructor(options: Options) {
     this.options = options
+    this.metaKey = options.keys[0]!
+    this.primary = options.route.primary
     this.changes = options.keys[1]!
     this.declared = [String(options.keys.length), ...options.keys]
     this.isCluster = options.topology.isCluster
@@ -184,8 +190,8 @@ export class Connection {
   private evaluate(args: Command): Promise<Buffer> {
     const { route } = this.options
     // A former primary may keep a subscription open, and push nothing on it. So before each script, this ends the
-    // subscriptions that are not at the present primary. That is soon enough, because a store that waits for changes
-    // runs a script every few seconds.
+    // subscriptions that are not at the present primary. That is soon enough, because the poll (`Poll.ts`) makes a
+    // store that waits for changes run a script once it is on another server.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
     // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>

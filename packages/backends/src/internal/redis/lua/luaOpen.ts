@@ -60,6 +60,16 @@ export const packedMeta = `spack('${metaStruct}', ${metaFields})`
 
 const replid = "master_replid:"
 
+/** Sets `time`, `now` and `server`. Ends the script on a replica. */
+export const serverLua = String.raw`local time = call('TIME')
+local now = time[1] * 1000 + floor(time[2] / 1000)
+local server = call('INFO', 'replication')
+if find(server, 'role:slave', 1, true) then
+  return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
+end
+local serverAt = find(server, '${replid}', 1, true) + ${replid.length}
+server = sub(server, serverAt, serverAt + ${nameDigits - 1})`
+
 /** Sets a local for each value of an argument, up to its payload. */
 export const argumentsLua = (bytes: string): string => String.raw`
 local VALUES, nextValue = { munpack(${bytes}) }, ${argumentFields.length + 1}
@@ -79,14 +89,7 @@ local META, CHANGES, TOUCHED, ORDER, RECENCY = unpack(KEYS, 1, ${keysBeforeHashe
 ${argumentsLua("ARGV[1]")}
 ${payload}
 
-local time = call('TIME')
-local now = time[1] * 1000 + floor(time[2] / 1000)
-local server = call('INFO', 'replication')
-if find(server, 'role:slave', 1, true) then
-  return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
-end
-local serverAt = find(server, '${replid}', 1, true) + ${replid.length}
-server = sub(server, serverAt, serverAt + ${nameDigits - 1})
+${serverLua}
 if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argument.server}) then return mpack({ ${status.late}, now, server }) end
 
 -- The state of the store:

@@ -43,8 +43,11 @@ export const meta = fieldsOf(
   ]
 )
 
-/** How Lua's `struct` packs these fields: two bytes, two names, a string, and a float64 for each other one. */
-export const metaStruct = `>BBc${nameDigits}c${nameDigits}s${"d".repeat(Object.keys(meta).length - 5)}`
+/** How Lua's `struct` packs the first six of these fields: two bytes, two names, a string, and a float64. */
+export const metaStructUpToVersion = `>BBc${nameDigits}c${nameDigits}sd`
+
+/** The same for all fields. Each further one is a float64. */
+export const metaStruct = metaStructUpToVersion + "d".repeat(Object.keys(meta).length - 6)
 
 /** What the commit script knows of a client, in the local `c`. `luaClients.ts` explains the fields. */
 export const client = fieldsOf(

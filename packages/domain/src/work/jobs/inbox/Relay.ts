@@ -56,11 +56,14 @@ export class Relay {
    */
   readonly lookRanges: ReadonlyArray<Range>
   private readonly inbox: Inbox
+  /** Whether SQL adds jobs to the queue. Listening for them costs three calls. */
+  private readonly isEnabled: () => boolean
   private readonly label: string
   private readonly byEngine = new WeakMap<object, Local>()
 
-  constructor(inbox: Inbox) {
+  constructor(inbox: Inbox, isEnabled: () => boolean) {
     this.inbox = inbox
+    this.isEnabled = isEnabled
     this.label = `Job queue ${JSON.stringify(inbox.name)}`
     this.lookRanges = InboxCells.states
       .toReversed()
@@ -114,7 +117,7 @@ export class Relay {
       // another inbox or none. In that case `watch` ends, and is started again for the new inbox.
       const watch = Effect.gen({ self: this }, function* () {
         const { inbox } = engine.backend
-        if (inbox !== undefined) yield* inbox.watch(this.inbox.name, relay)
+        if (inbox !== undefined && this.isEnabled()) yield* inbox.watch(this.inbox.name, relay)
         while (engine.backend.inbox === inbox) yield* engine.awaitEpochAfter(engine.epoch)
         woken.openUnsafe()
       })

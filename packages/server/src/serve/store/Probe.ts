@@ -1,0 +1,104 @@
+/**
+ * Repeats one kind of probe of a store while its server has clients, and counts for how long the answer is missing.
+ *
+ * The stores of a process that share their connections take turns, so together they probe as often as one store does.
+ * The others wait without a timer. If the answer is late, the cause may be the connection or that one store. So each
+ * of the others then probes its own store, and is late until that has answered.
+ */
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Semaphore from "effect/Semaphore"
+import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
+
+export interface Options {
+  /** Only probes of one kind take turns. */
+  readonly kind: string
+  /** Sends the probe. If it returns `false`, it is sent again after `checkMillis`. */
+  readonly isAnswered: Effect.Effect<boolean>
+  readonly timeouts: Timeouts
+  /** See `Capabilities.connections`. */
+  readonly connections: () => object | undefined
+  /** Open while the server has clients. */
+  readonly inUse: Latch.Latch
+  /** Called each time that `missedChecks` grows. */
+  readonly onLate: () => void
+}
+
+/** What the probes share that take turns. */
+class Rota {
+  /** The next probe holds this while it sleeps. */
+  readonly turn = Semaphore.makeUnsafe(1)
+  /** Released when the probe of a turn is late. */
+  readonly alarm = Latch.makeUnsafe()
+}
+
+/** By the connections, and then by the kind and the interval. */
+const rotas = new WeakMap<object, Map<string, Rota>>()
+
+export class Probe {
+  /** For how many intervals of `checkMillis` the present probe has been without an answer. */
+  missedChecks = 0
+  /** Closed while the probe rests, and after that until it has an answer or has missed a check. */
+  readonly isCurrent = Latch.makeUnsafe()
+  private readonly options: Options
+
+  constructor(options: Options) {
+    this.options = options
+  }
+
+  /** Probes until it is interrupted. The first probe after a rest does not wait for a turn. */
+  readonly run: Effect.Effect<never> = Effect.forever(
+    Effect.gen({ self: this }, function* () {
+      const { inUse } = this.options
+      yield* inUse.await
+      yield* this.untilAnswered(undefined)
+      while (inUse.isOpen()) yield* this.takeTurn()
+      this.isCurrent.closeUnsafe()
+    })
+  )
+
+  /** A store of a Redis Cluster can move to other connections, so each turn asks for the rota again. */
+  private rota(): Rota {
+    const { connections, kind, timeouts } = this.options
+    const shared = connections() ?? this
+    const byName = rotas.get(shared) ?? new Map<string, Rota>()
+    const name = `${kind} ${timeouts.silenceMillis}`
+    const rota = byName.get(name) ?? new Rota()
+    rotas.set(shared, byName.set(name, rota))
+    return rota
+  }
+
+  /** Waits for its turn or for an alarm, and probes then. */
+  private takeTurn(): Effect.Effect<void> {
+    const rota = this.rota()
+    const turn = rota.turn.withPermit(Effect.sleep(this.options.timeouts.silenceMillis / 2))
+    return Effect.flatMap(Effect.raceFirst(Effect.as(turn, true), Effect.as(rota.alarm.await, false)), (isOwnTurn) => {
+      // The probe that has raised the alarm has missed one check, and that counts for all.
+      if (!isOwnTurn) this.missCheck()
+      return this.untilAnswered(isOwnTurn ? rota : undefined)
+    })
+  }
+
+  /** Raises the alarm of `rota` at the first missed check. */
+  private untilAnswered(rota: Rota | undefined): Effect.Effect<void> {
+    const { isAnswered, timeouts } = this.options
+    const miss = Effect.suspend(() => {
+      this.missCheck()
+      return rota !== undefined && this.missedChecks === 1 ? rota.alarm.release : Effect.void
+    })
+    const ask: Effect.Effect<void> = Effect.flatMap(isAnswered, (yes) =>
+      yes ? Effect.void : Effect.delay(ask, timeouts.checkMillis)
+    )
+    const answered = Effect.raceFirst(ask, Effect.forever(Effect.delay(miss, timeouts.checkMillis)))
+    return Effect.map(Effect.ignoreCause(answered), () => {
+      this.missedChecks = 0
+      this.isCurrent.openUnsafe()
+    })
+  }
+
+  private missCheck(): void {
+    this.missedChecks++
+    this.isCurrent.openUnsafe()
+    this.options.onLate()
+  }
+}
