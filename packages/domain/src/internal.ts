@@ -11,7 +11,7 @@ export { buildingValue, masksPrefix, readyValue } from "./core/commits/TupleMask
 export { entryValue, requeueTuple } from "./data/sessions/tupleCleanup.ts"
 export { endSession, endWith as endSessionWith } from "./data/sessions/afterSession.ts"
 export { checkAction } from "./data/sessions/cleanup.ts"
-export { recoverAbandoned } from "./data/sessions/SessionWatch.ts"
+export { onCall, recoverAbandoned } from "./data/sessions/SessionWatch.ts"
 export { eviction } from "./data/expiry/reminders.ts"
 export * as sessionOps from "./data/sessions/sessionOps.ts"
 export { clearReports } from "./admin/migrate/drop.ts"

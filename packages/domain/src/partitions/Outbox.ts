@@ -34,7 +34,7 @@ import { inSmallSteps } from "../stm/store/StepLimit.ts"
 import { Store } from "../stm/store/Store.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { checkRoomToGrow } from "../stm/kernel/refusals.ts"
-import type { Item, TxView } from "../stm/kernel/TxView.ts"
+import { type Item, retry, type TxView } from "../stm/kernel/TxView.ts"
 import * as Tx from "../stm/Tx.ts"
 import { pauses, waitWhilePaused } from "./ArrivalPause.ts"
 
@@ -91,6 +91,13 @@ export class Outbox<A> {
       const job = base.values.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxMetadataBytes)
       tx.set(cells.keyOf(sentId(target, tx.nowMillis(), engine.clientId + engine.uniqueNumber().toString(36))), job)
+    })
+  }
+
+  /** Waits until the present store has a job for another partition. */
+  awaitJob(): Effect.Effect<void, StoreError, any> {
+    return this.base.operation("relay", (tx) => {
+      if (tx.range(this.cells.first()).length === 0) throw retry
     })
   }
 

@@ -1,7 +1,7 @@
 /**
  * Decides when this process *relays* jobs that were sent to another partition: carries them from the sender's outbox to
- * their target (`Outbox.ts`). A sender does so at once after its commit. Workers look every few seconds for what a
- * sender has left behind.
+ * their target (`Outbox.ts`). A sender does so at once after its commit. While an outbox has jobs, workers look every
+ * few seconds for what a sender has left behind.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -77,7 +77,9 @@ export class Relay<E> {
         `Job queue ${JSON.stringify(name)} cannot read its outbox in partition ${source}. ${error.message}`
       )
     )
-    return Effect.forever(Effect.andThen(warned, Effect.sleep(interval)))
+    // If the wait fails, so does the look, which warns. The pause gives the sender time to relay its job itself.
+    const anyJob = Effect.ignore(despiteOutages(Store, outbox.awaitJob()))
+    return Effect.forever(Effect.all([warned, anyJob, Effect.sleep(interval)], { discard: true }))
   }
 
   /** Starts a relay in the background, with the caller's services, which the Schema of the jobs may need. */

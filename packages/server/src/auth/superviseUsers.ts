@@ -1,8 +1,8 @@
 /**
  * Does for the users of a server what their own processes can't, because these see only their own sessions:
  *
- * - The server keeps a session open. So it notices the death of every process and gives back what that held, and it
- *   sets the origin of fencing tokens in each epoch.
+ * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and gives back what that held.
+ * - It sets the origin of fencing tokens in each epoch.
  * - It ends each session that holds something to which its user has lost the right. So a user keeps no lock, and no
  *   cleanup action of its runs at a later time of its choice.
  */
@@ -13,7 +13,7 @@ import type * as Scope from "effect/Scope"
 import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { Operation } from "@weft/domain/extension"
-import { endSessionWith, inBackground } from "@weft/domain/internal"
+import { endSessionWith, inBackground, onCall } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
@@ -28,9 +28,12 @@ const pageSize = 256
 /** Backoff after a failure of the store, in milliseconds. */
 const retryMillis = 250
 
-const keepSession = Effect.flatMap(Sessions.current(Store), ({ lost, pin }) =>
-  Effect.acquireUseRelease(Effect.sync(pin), () => Effect.ignore(lost), Effect.sync)
-)
+/** Opening a session sets the origin of the fencing tokens. This does so, and waits for the next epoch. */
+const setTokenOrigin = Effect.gen(function* () {
+  const { engine } = yield* Store
+  const session = yield* Effect.scoped(Sessions.make())
+  if (!session.isOutdated()) yield* engine.awaitEpochAfter(engine.epoch)
+})
 
 /** Ends the sessions with an action that their user could not store now. */
 const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Rights>) {
@@ -74,6 +77,6 @@ const always = <A, E>(work: Effect.Effect<A, E, Store>) =>
 
 /** Runs until the scope ends. */
 export const superviseUsers: Effect.Effect<void, never, Store | Scope.Scope> = Effect.all(
-  [always(keepSession), always(enforceRights)],
+  [always(onCall(Store)), always(setTokenOrigin), always(enforceRights)],
   { discard: true }
 )

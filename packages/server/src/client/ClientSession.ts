@@ -5,6 +5,8 @@
  * The client counts its lease from the moment at which it sent the last renewal that was answered. Other processes
  * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
  * anybody else gets its locks.
+ *
+ * The session closes once it has had no request for a lease. The next use opens another one.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -78,6 +80,11 @@ export class ClientSession extends SessionEnd {
   }
 
   readonly isOutdated = (): boolean => this.#isOutdated
+
+  /** All that a client holds or waits for has the id of a request. */
+  override isInUse(): boolean {
+    return super.isInUse() || this.requests.unreleased > 0
+  }
 
   /** Waits until a server has confirmed the session. Fails if it can't be opened. */
   readonly opened: Effect.Effect<void, StoreError> = Deferred.await(this.#opened)
@@ -189,9 +196,16 @@ export class ClientSession extends SessionEnd {
       if (!isLate) this.#confirm()
       const sinceMillis = isLate ? this.#now() : sentMillis
       const renewals = new Renewals({ clock: this.connection.clock, leaseMillis, sinceMillis, asksAfterPause: false })
+      yield* Effect.forkChild(this.#stopWhenUnused)
       yield* renewals.run(this.#renew, isLate ? sinceMillis : undefined)
       this.abandon(unavailable(`no server has answered a renewal for ${leaseMillis} ms`))
     })
+
+  readonly #stopWhenUnused = Effect.gen({ self: this }, function* () {
+    // The check and the stop are one synchronous step, so no request comes between them.
+    while (this.isInUse()) yield* this.untilUnused(this.leaseMillis)
+    this.stop(unavailable("it has held nothing for a lease"))
+  })
 
   #confirm(): void {
     this.isOpen = true
@@ -249,6 +263,7 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
   const session = (store = defaultStore): Effect.Effect<ClientSession> =>
     Effect.withFiber((fiber) => {
       const known = sessions.get(store)
+      known?.noteUse()
       if (known?.isLost() === false) return Effect.succeed(known)
       const next = new ClientSession(connection, store)
       sessions.set(store, next)

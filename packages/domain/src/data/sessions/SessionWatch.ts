@@ -35,7 +35,7 @@ import { shared } from "../../core/SystemKeys.ts"
 import { closeMillis } from "../../stm/client/DueWork.ts"
 import { handlingReminders } from "../expiry/reminders.ts"
 import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
-import type { StoreKey } from "../../stm/engine/StoreKey.ts"
+import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
 import { retry, type TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/run/Operation.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
@@ -369,3 +369,7 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
  */
 export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
   watchOf(engineIn(tx), store).whileAnyExists()
+
+/** Keeps this process on call in a store, until the effect is interrupted. */
+export const onCall = <Id>(store: StoreKey<Id>): Effect.Effect<never, never, Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).onCall)

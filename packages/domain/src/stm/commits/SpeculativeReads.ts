@@ -37,6 +37,9 @@ import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./
 const maxRememberedWrites = 16_384
 const maxRememberedBytes = 16 * 1024 * 1024
 
+/** They are also forgotten once they span this many milliseconds. So a store that writes rarely does not grow. */
+const maxRememberedMillis = 60_000
+
 /**
  * If an attempt is up to this many commits behind, its reads are compared with each commit. Beyond that, `LastWriters`
  * is faster.
@@ -94,6 +97,8 @@ export class SpeculativeReads {
   /** All commits after the position `forgottenUpTo`, in order. */
   private recent: Array<PendingCommit> = []
   private forgottenUpTo = -1
+  /** The monotonic time at which the first resolved commit of `recent` was sent. */
+  private firstSentMillis: number | undefined = undefined
   /** When the last commit that has continued a lineage was sent. */
   private sentMillis: number | undefined = undefined
   /** No forgotten commit has a higher version. */
@@ -446,13 +451,14 @@ export class SpeculativeReads {
   }
 
   /**
-   * Counts a resolved commit. Once the resolved commits exceed `maxRememberedWrites` or `maxRememberedBytes`, forgets
+   * Counts a resolved commit. Once the resolved commits exceed one of the limits `maxRemembered...`, forgets
    * those before the oldest pending commit.
    */
-  private forgetResolved({ bytes, effects }: PendingCommit): void {
+  private forgetResolved({ bytes, effects, sentMillis }: PendingCommit): void {
     this.resolvedWriteCount += Math.max(1, effects.length)
     this.resolvedBytes += bytes
-    if (this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
+    const isLong = sentMillis !== undefined && sentMillis - (this.firstSentMillis ??= sentMillis) > maxRememberedMillis
+    if (!isLong && this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
     const open = this.recent.findIndex(({ isResolved }) => !isResolved)
     const resolved = this.recent.splice(0, open < 0 ? this.recent.length : open)
     this.forgottenUpTo = resolved.at(-1)?.position ?? this.forgottenUpTo
@@ -461,5 +467,6 @@ export class SpeculativeReads {
     this.startVersion = this.version
     this.resolvedWriteCount = 0
     this.resolvedBytes = 0
+    this.firstSentMillis = undefined
   }
 }

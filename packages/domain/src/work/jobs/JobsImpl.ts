@@ -174,6 +174,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       keys: [limits.controls, cells.setAsideCounter],
       take: (tx, count, session) => this.#taker.take(tx, count, session),
+      awaitItem: (tx, session) => void this.#taker.find(tx, 1, session),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)

@@ -23,18 +23,22 @@ export const RandomNames = Context.Reference<() => string>("@weft/server/RandomN
 export class CallIds {
   private readonly ended: Array<CallId> = []
   private readonly randomName: () => string
+  /** The number of calls that have an id, and are not released. */
+  unreleased = 0
 
   constructor(randomName: () => string) {
     this.randomName = randomName
   }
 
   next(): CallId {
+    this.unreleased++
     const last = this.ended.pop() ?? { series: this.randomName(), sequence: 0 }
     return { series: last.series, sequence: last.sequence + 1 }
   }
 
   /** The call has ended, and the client needs its result no more. */
   release(id: CallId): void {
+    this.unreleased--
     this.ended.push(id)
   }
 }

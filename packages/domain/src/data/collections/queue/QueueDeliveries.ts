@@ -48,16 +48,20 @@ export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments):
       unreadable.leave(tx, item)
       return { unreadable: labelOf(cells.stampOf(item.key)), why: read.failure.message }
     })
+  /** Returns no items if there may be more behind unreadable ones. Otherwise waits for the first. */
+  const find = (tx: TxView, count: number) => {
+    const { isMore, items } = unreadable.nextAvailable(tx, count)
+    return items.length > 0 || isMore ? items : cells.wait(tx, base)
+  }
   return {
     base,
     label: `Queue ${JSON.stringify(base.name)}`,
     take: (tx, count, session) => {
-      const { isMore, items } = unreadable.nextAvailable(tx, count)
-      if (items.length > 0) return deliver(tx, items, session)
-      // If there may be more items behind unreadable ones, don't wait. `isPrepared` makes the caller commit and take
-      // again.
-      return isMore ? [{ isPrepared: true }] : cells.wait(tx, base)
+      const items = find(tx, count)
+      // `isPrepared` makes the caller commit and take again.
+      return items.length > 0 ? deliver(tx, items, session) : [{ isPrepared: true }]
     },
+    awaitItem: (tx) => void find(tx, 1),
     allotting: { allotments, collect: deliver },
     cancel
   }

@@ -48,8 +48,11 @@ export class JobTaker<A> {
     this.setAside = new SetAsideJobs(queue, (tx, job) => Result.isSuccess(this.valueToRun(tx, job)))
   }
 
-  /** Makes up to `count` jobs active, or lets the transaction wait for one. */
-  take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
+  /**
+   * Returns up to `count` jobs that can start, or lets the transaction wait for one. Returns none if the transaction
+   * must commit first.
+   */
+  find(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<StoredJob> {
     const { cells } = this.queue
     const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), session.id)
     const { moved, jobs } = this.queue.catchUp.before(tx, () => {
@@ -59,15 +62,20 @@ export class JobTaker<A> {
       for (const job of recalled) cells.recall(tx, job)
       return { moved: made.count + recalled.length, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
     })
-    if (jobs.length === 0) {
-      // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
-      // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
-      if (moved > 0 || isMore) return [{ isPrepared: true }]
-      const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
-      if (next !== undefined) tx.wakeAt(next)
-      waitInQueue(tx, cells)
-    }
-    if (jobs.length > 0) sweepLater(tx, this.queue.base.store, cells.name)
+    // Even if no job can start now, this transaction may have moved due jobs, for example into the wait queue of their
+    // group. A wait would undo that, and more jobs may be due behind them. So it commits, and the caller takes again.
+    if (jobs.length > 0 || moved > 0 || isMore) return jobs
+    const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
+    if (next !== undefined) tx.wakeAt(next)
+    return waitInQueue(tx, cells)
+  }
+
+  /** Makes up to `count` jobs active, or lets the transaction wait for one. */
+  take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
+    const { cells } = this.queue
+    const jobs = this.find(tx, count, session)
+    if (jobs.length === 0) return [{ isPrepared: true }]
+    sweepLater(tx, this.queue.base.store, cells.name)
     const late = jobs.filter(({ metadata }) => missesDeadline(metadata, tx.nowMillis()))
     if (late.length > 0) {
       cells.endLate(tx, firstToDie(tx, late))

@@ -4,6 +4,8 @@
  *
  * Each item is taken under the lease of this process's session. If the process dies, another process requeues
  * the item. If the lease is lost while a handler runs, the handler is interrupted.
+ *
+ * A take that waits holds nothing, so its session closes after a lease. The take then waits on without a session.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -14,6 +16,7 @@ import { monotonicMillis } from "../../../../backend/time/StoreClock.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
 import { releaseAndConfirm, releaseInBackground } from "../../../../stm/run/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
+import { onCall } from "../../../sessions/SessionWatch.ts"
 import type { StoreShape } from "../../../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
 import { withoutYield } from "../../../../stm/kernel/withoutYield.ts"
@@ -60,6 +63,8 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly keys?: ReadonlyArray<Key>
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
+  /** Waits (`retry`) as long as `take` would, but takes nothing. The session has ended. */
+  readonly awaitItem: (tx: TxView, session: Sessions.Session) => void
   /**
    * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
    * allotted items what `take` does for the items that it reads.
@@ -102,6 +107,7 @@ const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "sess
 
 /** Takes items under the session of this process, one for each caller. */
 const sourceOf = <H extends LeasedItem>({
+  awaitItem,
   base,
   cancel,
   allotting,
@@ -112,6 +118,13 @@ const sourceOf = <H extends LeasedItem>({
     base.operation("process.cancel", (tx) => {
       for (const held of all) if (isHeld(held)) cancel(tx, held)
     })
+  // Without this wait, an idle taker would open a new session whenever its last one has closed.
+  const restIfEnded = (answers: ReadonlyArray<TakeAnswer<H>>) => {
+    const [first] = answers
+    if (first === undefined || !("ended" in first)) return Effect.succeed(answers)
+    const anyItem = base.operation("process.rest", (tx) => awaitItem(tx, first.ended))
+    return Effect.as(Effect.raceFirst(anyItem, onCall(base.store)), answers)
+  }
   return {
     take: (wanted, reportCount) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
@@ -138,12 +151,12 @@ const sourceOf = <H extends LeasedItem>({
             reportCount(taken.length)
             return answers
           })
-          return guard(takeItems)
+          return Effect.flatMap(guard(takeItems), restIfEnded)
         }
         const collect = (tx: TxView, allotted: ReadonlyArray<Item>) =>
           underSession(tx, () => allotting.collect(tx, allotted, session))
-
-        return guard(allotting.allotments.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
+        const request = { label, wanted, found: reportCount, byRead, collect, guard, requeue }
+        return Effect.flatMap(guard(allotting.allotments.take(request)), restIfEnded)
       }),
     requeue
   }
