@@ -55,14 +55,17 @@ const makeTenants = () => {
       read: (request) => Effect.suspend(() => (calls.reads++, far.read(request))),
       commit: (requests) => Effect.suspend(() => (calls.commits++, far.commit(requests))),
       changes: (request) => Stream.suspend(() => (calls.streams++, far.changes(request))),
-      inbox: { call: () => ({ strings: [], values: [] }), watch: (queue) => Effect.sync(() => void calls.inboxes.push(queue)) }
+      inbox: {
+        call: () => ({ strings: [], values: [] }),
+        watch: (queue) => Effect.sync(() => void calls.inboxes.push(queue))
+      }
     })
   }
   class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer: application }) {}
   return { Tenants, calls }
 }
 
-it("a tenant opens and closes with few calls", async () => {
+it("a tenant opens and closes with few reads, and without a commit", async () => {
   const { calls, Tenants } = makeTenants()
   const test = Effect.gen(function* () {
     yield* Effect.provide(Effect.andThen(orders.set("1", "anvil"), Effect.sleep("1 second")), Tenants.get("a"))
@@ -70,11 +73,10 @@ it("a tenant opens and closes with few calls", async () => {
     yield* Effect.provide(Effect.andThen(orders.get("1"), Effect.sleep("1 second")), Tenants.get("a"))
   })
   await new Sim().run(Effect.provide(test, Tenants.layer))
-  console.error("CALLS", calls)
   // These are the calls of the engine. PostgreSQL and Redis send the reads that start together as one message.
-  expect(calls.reads).toBeLessThanOrEqual(100)
-  expect(calls.commits).toBeLessThanOrEqual(100)
-  expect(calls.streams).toBeLessThanOrEqual(100)
+  expect(calls.reads).toBeLessThanOrEqual(25)
+  expect(calls.commits).toBe(0)
+  expect(calls.streams).toBeLessThanOrEqual(6)
   // SQL adds no jobs to the queues of workflows.
   expect(calls.inboxes).toEqual(["mails"])
 })

@@ -41,7 +41,10 @@ it.effect("streams that begin together read the log once for each version, and g
 
 /** `calls` has the calls that were sent. The test answers them. */
 const setUp = Effect.gen(function* () {
-  const calls = yield* Queue.unbounded<{ interests: ReadonlyArray<string>; page: Deferred.Deferred<number, StoreError> }>()
+  const calls = yield* Queue.unbounded<{
+    interests: ReadonlyArray<string>
+    page: Deferred.Deferred<number, StoreError>
+  }>()
   const read = sharedLogReads((_, interests: ReadonlyArray<string>) => {
     const page = Deferred.makeUnsafe<number, StoreError>()
     return Effect.andThen(Queue.offer(calls, { interests, page }), Deferred.await(page))
@@ -62,15 +65,19 @@ it.effect("a caller does not join a call that was sent before it came", () =>
   })
 )
 
-it.effect.each(["before it is sent", "in flight"])("the others go on if the maker of a call is interrupted %s", (when) =>
-  Effect.gen(function* () {
-    const { nextCall, start } = yield* setUp
-    const [first, second] = [yield* start("a"), yield* start("b")]
-    if (when === "in flight") assert.deepStrictEqual((yield* nextCall).interests, ["a", "b"])
-    yield* Fiber.interrupt(first)
-    yield* Effect.forkChild(Effect.flatMap(nextCall, ({ interests, page }) => Deferred.succeed(page, interests.length)))
-    assert.strictEqual(yield* Fiber.join(second), 1)
-  })
+it.effect.each(["before it is sent", "in flight"])(
+  "the others go on if the maker of a call is interrupted %s",
+  (when) =>
+    Effect.gen(function* () {
+      const { nextCall, start } = yield* setUp
+      const [first, second] = [yield* start("a"), yield* start("b")]
+      if (when === "in flight") assert.deepStrictEqual((yield* nextCall).interests, ["a", "b"])
+      yield* Fiber.interrupt(first)
+      yield* Effect.forkChild(
+        Effect.flatMap(nextCall, ({ interests, page }) => Deferred.succeed(page, interests.length))
+      )
+      assert.strictEqual(yield* Fiber.join(second), 1)
+    })
 )
 
 it.effect("all callers get the error of their call", () =>

@@ -28,7 +28,9 @@ export const sharedLogReads = <Interest, Page>(readLog: ReadLog<Interest, Page>)
       if (other !== undefined) {
         for (const each of interests) other.interests.add(each)
         // The first caller makes the call. If that caller is interrupted, the others begin again.
-        return restore(Effect.catchCauseIf(Deferred.await(other.page), Cause.hasInterrupts, () => read(from, interests)))
+        return restore(
+          Effect.catchCauseIf(Deferred.await(other.page), Cause.hasInterrupts, () => read(from, interests))
+        )
       }
       const own: Planned<Interest, Page> = { interests: new Set(interests), page: Deferred.makeUnsafe() }
       unsent.set(from, own)
