@@ -21,7 +21,7 @@ const place = ServerFunction.make("place", {
   run: ({ id }) => Effect.asVoid(mails.add(id))
 })
 const list = ServerQuery.make("list", { payload: {}, success: Schema.Array(Schema.String), run: () => orders.values() })
-const login = Login.make({ authenticate: () => Effect.succeed({ user: "ada" }), rights: {} })
+const login = Login.make({ authenticate: () => Effect.undefined, rights: {} })
 
 const Shipping = Workflow.make("Shipping", {
   payload: { id: Schema.String },
@@ -47,14 +47,15 @@ const application = Layer.mergeAll(
 /** Tenants whose stores are 1 ms away, and outlast their closing. `calls` counts for all of them. */
 const makeTenants = () => {
   const calls = { reads: 0, commits: 0, streams: 0, inboxes: [] as Array<string> }
+  const count = (kind: "reads" | "commits" | "streams") => Effect.sync(() => calls[kind]++)
   const servers = { a: MemoryBackend.make(), b: MemoryBackend.make() }
   const backend = (name: keyof typeof servers) => {
     const far = remote(servers[name])
     return Layer.succeed(Backend, {
       ...far,
-      read: (request) => Effect.suspend(() => (calls.reads++, far.read(request))),
-      commit: (requests) => Effect.suspend(() => (calls.commits++, far.commit(requests))),
-      changes: (request) => Stream.suspend(() => (calls.streams++, far.changes(request))),
+      read: (request) => Effect.andThen(count("reads"), far.read(request)),
+      commit: (requests) => Effect.andThen(count("commits"), far.commit(requests)),
+      changes: (request) => Stream.onStart(far.changes(request), count("streams")),
       inbox: {
         call: () => ({ strings: [], values: [] }),
         watch: (queue) => Effect.sync(() => void calls.inboxes.push(queue))
