@@ -12,9 +12,13 @@ import { sharedLogReads } from "../../src/internal/shared/sharedLogReads.ts"
 it.effect("streams that begin together read the log once for each version, and get only their own commits", () =>
   Effect.gen(function* () {
     const keys = ["a", "b", "c", "d"].map((name) => encode([name]))
-    const log = [...keys, ...keys].map((key, i): CommitRecord => {
-      return { _tag: "Commit", version: i + 1, id: { client: "", sequence: i }, atMillis: 0, changes: [{ key }] }
-    })
+    const log = [...keys, ...keys].map((key, i): CommitRecord => ({
+      _tag: "Commit",
+      version: i + 1,
+      id: { client: "", sequence: i },
+      atMillis: 0,
+      changes: [{ key }]
+    }))
     const asked: Array<number> = []
     const changes = yield* ChangeReader.make({
       readLog: (from, interests) =>
