@@ -28,6 +28,7 @@ import { CurrentAccount } from "../limits/Memory.ts"
 import { ConnectionPermits } from "./ConnectionPermits.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
+import type { StoreWatch } from "../store/storeWatch.ts"
 
 type Identified = Effect.Effect<Caller, StoreError.Reason>
 
@@ -58,8 +59,7 @@ export interface Options {
   readonly contextOf: (caller: Caller) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
-  /** Runs before an admitted client is told the `state`. */
-  readonly onAdmitted?: ((socket: net.Socket) => Effect.Effect<void>) | undefined
+  readonly watch: StoreWatch | undefined
   /** See `keepAlive`. */
   readonly withKeepAlive: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }
@@ -67,7 +67,7 @@ export interface Options {
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
 
 /** Returns a function that gives an authenticated connection a permit until it closes, or fails if there is none. */
-const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
+const entrance = ({ maxConnections, refused, unauthenticated, watch }: Options) => {
   const permits = new ConnectionPermits<net.Socket>(maxConnections)
   return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
     if (socket.destroyed) return Effect.void
@@ -77,7 +77,9 @@ const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
     unauthenticated.authenticated(socket)
     Context.get(context, CurrentAccount)?.assignTo(user, address)
     connections.updateUnsafe(permits.size, context)
+    const removeClient = watch?.addClient()
     socket.once("close", () => {
+      removeClient?.()
       permits.remove(user, socket)
       connections.updateUnsafe(permits.size, context)
     })
@@ -131,7 +133,11 @@ const admitter = (options: Options) => {
       (knowsToken, claims) =>
         Effect.tap(identify(socket, knowsToken, claims, waitFor), ({ _tag, user }) => {
           if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
-          return Effect.andThen(enter(socket, user, context), () => options.onAdmitted?.(socket) ?? Effect.void)
+          return Effect.flatMap(enter(socket, user, context), () => {
+            // The client has said who it is, so `handshakeMillis` no longer applies.
+            isWaiting = true
+            return socket.destroyed ? Effect.void : (options.watch?.untilCurrent ?? Effect.void)
+          })
         }),
       (caller) => ({
         ...state(),

@@ -58,7 +58,7 @@ interface Options extends ListenOptions, LoginOptions, MemoryLimits {
   readonly rawStore?: boolean | undefined
   readonly webSockets?: WebSocketOptions | undefined
   /** The watch of the server's store, if it has one. */
-  readonly watch?: Pick<StoreWatch, "addClient" | "onLate"> | undefined
+  readonly watch?: StoreWatch | undefined
   /** Needed with a `login`. */
   readonly watchSocket?: WatchSocket | undefined
 }
@@ -127,7 +127,7 @@ export const listen = Effect.fnUntraced(function* (
   return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,
     state,
-    onAdmitted: watch?.addClient,
+    watch,
     withKeepAlive: yield* keepAlive(state, watch?.onLate),
     unauthenticated,
     handshakeMillis,

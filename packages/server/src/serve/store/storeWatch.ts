@@ -10,7 +10,6 @@
  * A process may have a server for each tenant. So a server without clients does not probe, and those whose stores
  * share their connections take turns (`Probe.ts`).
  */
-import type * as net from "node:net"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
@@ -28,11 +27,13 @@ export interface StoreWatch {
   readonly lost: () => StoreError | undefined
   /** Wraps a store so that its calls fail at once while `lost` returns an error. */
   readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
+  /** Counts a client. Returns the function to call when it has left. */
+  readonly addClient: () => () => void
   /**
-   * Counts a client until its socket closes. If the server has not been probing, this waits for a probe, but at most
-   * `checkMillis`. So the handshake can tell the client whether the store is late.
+   * Waits for the first probe after a rest, but at most `checkMillis`. So the handshake of a client that was added can
+   * tell it whether the store is late.
    */
-  readonly addClient: (socket: net.Socket) => Effect.Effect<void>
+  readonly untilCurrent: Effect.Effect<void>
   /** Waits until the server has a client. */
   readonly untilInUse: Effect.Effect<void>
   /** Registers a listener, which is called at least when `isLate` becomes true. */
@@ -83,14 +84,14 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
     // Commits queue under load, so they get more time.
     isLate: () => reads.missedChecks > 0 || commits.missedChecks >= checksPerSilence / 2 || hasStopped,
     lost,
-    addClient: (socket) =>
-      Effect.suspend(() => {
-        if (socket.closed) return Effect.void
-        socket.once("close", () => --clients === 0 && inUse.closeUnsafe())
-        clients++
-        inUse.openUnsafe()
-        return reads.isCurrent.await
-      }),
+    addClient: () => {
+      clients++
+      inUse.openUnsafe()
+      return () => {
+        if (--clients === 0) inUse.closeUnsafe()
+      }
+    },
+    untilCurrent: reads.isCurrent.await,
     untilInUse: inUse.await,
     onLate: (listener) => void listeners.add(listener),
     refusing: (store) => ({
