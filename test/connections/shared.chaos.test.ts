@@ -1,7 +1,7 @@
 /** Silent connections that several stores share. The tests mostly wait, so they run together. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Queue, Stream } from "effect"
-import type { Store } from "@weft/domain"
+import { Context, Effect, Fiber, Layer } from "effect"
+import { Store, Tx } from "@weft/domain"
 import { hangMillis, withLongLease } from "@weft/domain/test/patience"
 import { until } from "@weft/domain/test/until"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -21,35 +21,41 @@ const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, st
   const tenants = yield* Effect.forEach(
     Array.from({ length: tenantCount }, (_, n) => n),
     Effect.fnUntraced(function* (n) {
-      const [own, other] = [yield* open(network.through(url), n), yield* open(url, n)]
-      const heard = yield* Effect.provideContext(Stream.toQueue(bell.changes(), { capacity: "unbounded" }), own)
-      return { own, other, heard }
+      return { own: yield* open(network.through(url), n), other: yield* open(url, n) }
     })
   )
   let rings = 0
-  /** Another process commits in each store, and each stream of this process hears of it. */
-  const allHear = Effect.gen(function* () {
-    rings++
-    for (const { other } of tenants) yield* Effect.provideContext(bell.increment, other)
-    for (const { heard, own } of tenants) {
-      yield* until(Queue.take(heard), (count) => count === rings)
-      assert.strictEqual(yield* Effect.provideContext(bell.get, own), rings)
-    }
+  /** Lets a transaction wait in each store. The result commits by another process, and waits until each has woken. */
+  const startWaiting = Effect.gen(function* () {
+    const wanted = ++rings
+    const rung = Tx.transact(Effect.flatMap(bell.get, (count) => (count === wanted ? Effect.void : Tx.retry)))
+    const waiters = yield* Effect.forEach(
+      tenants,
+      Effect.fnUntraced(function* ({ own }) {
+        const { engine } = Context.get(own, Store)
+        const before = engine.stats.waits
+        const waiter = yield* Effect.forkScoped(Effect.provideContext(rung, own))
+        yield* until(() => engine.stats.waits > before)
+        return waiter
+      })
+    )
+    const ring = Effect.forEach(tenants, ({ other }) => Effect.provideContext(bell.increment, other))
+    return Effect.andThen(ring, Fiber.joinAll(waiters))
   })
-  yield* allHear
   for (const purpose of [...new Set(purposes), "all"]) {
+    const wakeAll = yield* startWaiting
+    yield* until(() => purposes.every((kept) => network.open.some((wire) => wire.purpose === kept)))
     const wires = network.open.filter((wire) => purpose === "all" || wire.purpose === purpose)
-    assert.isNotEmpty(wires, purpose)
     network.warnings.length = 0
     for (const wire of wires) wire.isSilent = true
-    // No store makes a call meanwhile.
+    // Only pings and polls can reveal the silence, because the stores make no call.
     yield* until(() => wires.every(({ isOpen }) => !isOpen), {
       what: `the end of ${purpose}`,
       pause: Effect.sleep(pauseMillis),
       maxPauses: hangMillis / pauseMillis
     })
     assert.isNotEmpty(network.warnings, purpose)
-    yield* allHear
+    yield* wakeAll
   }
 }, withLongLease)
 
