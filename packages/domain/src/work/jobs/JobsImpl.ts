@@ -234,7 +234,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
       rest: (isNew) => Effect.asVoid(this.#maintenance.rest.untilWork(isNew)),
       schedule: Effect.suspend(() => {
-        const { begin, loops, stop } = this.#maintenance.scheduler()
+        const { begin, loops, stop } = this.#maintenance.scheduler(true)
         return Effect.ensuring(
           Effect.andThen(begin, Effect.raceAllFirst(loops.map((loop) => Effect.forever(loop)))),
           stop
@@ -471,7 +471,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       options,
       leaseMillis: Effect.map(Sessions.current(this.#base.store), ({ leaseMillis }) => leaseMillis),
       rest: this.#maintenance.rest,
-      scheduler: (taker) => this.#maintenance.scheduler(taker),
+      scheduler: (isNew, taker) => this.#maintenance.scheduler(isNew, taker),
       start: (concurrency, running, context) => {
         const dispatcher = new Dispatcher<A, B>(
           {

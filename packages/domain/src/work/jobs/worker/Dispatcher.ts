@@ -167,6 +167,7 @@ export class Dispatcher<A, B> {
   /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
   private owesTurn = false
   private isStopping = false
+  private willRest = false
   private willNotify = false
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
@@ -546,7 +547,7 @@ export class Dispatcher<A, B> {
   }
 
   /** If the worker only waits for a wake-up, makes sure that no further dispatch begins. Returns whether it did. */
-  readonly stopIfIdle = (): boolean => (this.isStopping = this.state === "idle")
+  readonly stopIfIdle = (): boolean => (this.isStopping = this.willRest = this.state === "idle")
 
   /**
    * Stops the dispatcher after its last dispatch. Leaves the idle workers, and waits until all handlers have ended and
@@ -559,11 +560,11 @@ export class Dispatcher<A, B> {
     for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
     const key = this.idleKey
     // A worker that waits for a limit may have been woken for a job that it could not take. So it wakes another worker,
-    // too.
+    // too. A worker that rests need not, because it sees such a job itself.
     if (key !== undefined || this.controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
         if (key !== undefined) cells.idleWorkers.leave(tx, key)
-        cells.idleWorkers.wakeOne(tx)
+        if (!this.willRest) cells.idleWorkers.wakeOne(tx)
       })
       yield* releaseInBackground(base.store, leave)
     }

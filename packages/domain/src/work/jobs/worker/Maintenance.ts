@@ -3,7 +3,7 @@
  * removes jobs that were kept long enough.
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
- * *scheduler*. Each worker takes that role when it starts or wakes. The others stand by, and take over if the scheduler
+ * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
  * stops, rests, dies, or is late. While all workers rest, the queue has no scheduler (`Rest.ts`).
  *
  * On each tick of its timer, a worker checks whether it must take over or has work as the scheduler. It also looks for
@@ -288,7 +288,7 @@ export class Maintenance {
     name: WorkerName,
     isNew: boolean,
     last: NextTick | undefined,
-    taker: Taker | undefined
+    { claimsRole, taker }: { readonly claimsRole: boolean; readonly taker: Taker | undefined }
   ): Effect.Effect<NextTick, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.cells
@@ -301,7 +301,7 @@ export class Maintenance {
       // scheduler doesn't count as late if the first delayed job has changed since the last tick.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
-      const takesOver = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
+      const takesOver = !isSame(scheduler, name) && ((isNew && claimsRole) || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = takesOver || isSame(scheduler, name)
       const isDue = isScheduler && dueMillis <= nowMillis
       // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
@@ -361,8 +361,11 @@ export class Maintenance {
     return Effect.raceFirst(changed, sleep)
   }
 
-  /** Makes the loops that run these ticks, as the scheduler or standing by. */
-  scheduler(taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+  /**
+   * Makes the loops that run these ticks, as the scheduler or standing by. `claimsRole` is set for a new worker, and not
+   * for one that has woken from a rest.
+   */
+  scheduler(claimsRole: boolean, taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.base
     let name: WorkerName | undefined
     let next: NextTick | undefined
@@ -377,7 +380,7 @@ export class Maintenance {
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, id: session.uniqueName() }
-        return Effect.map(this.tick(session, name!, isNew, last, taker), note)
+        return Effect.map(this.tick(session, name!, isNew, last, { claimsRole, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next

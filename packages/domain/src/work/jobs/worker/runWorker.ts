@@ -109,7 +109,7 @@ interface WorkerSteps {
    * Makes the loops that make due jobs ready and remove old jobs (`Maintenance.ts`). If the shift begins for a duty,
    * `begin` runs before the first job is taken.
    */
-  readonly scheduler: (taker?: Taker) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (isNew: boolean, taker?: Taker) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -163,9 +163,9 @@ export const runWorker = (steps: WorkerSteps): Effect.Effect<never, StoreError, 
     const unbounded = { concurrency: "unbounded", discard: true } as const
     const failed = Deferred.makeUnsafe<never, StoreError>()
     const reported = Effect.onError((cause: Cause.Cause<StoreError>) => Deferred.failCause(failed, cause))
-    const shift = (wake: Wake) => {
+    const shift = (wake: Wake, isNew: boolean) => {
       const { stopIfIdle, taker, ...runner } = start(concurrency, running, context)
-      const { begin, ...timers } = scheduler(taker)
+      const { begin, ...timers } = scheduler(isNew, taker)
       const both = [timers, runner]
       const loops = Effect.forEach(
         both.flatMap(({ loops }) => loops),
@@ -180,7 +180,7 @@ export const runWorker = (steps: WorkerSteps): Effect.Effect<never, StoreError, 
         Effect.forEach(both, ({ stop }) => stop, unbounded)
       )
     }
-    const restAndWork = (isNew: boolean) => Effect.flatMap(reported(despiteOutages(rest.untilWork(isNew))), shift)
+    const restAndWork = (isNew: boolean) => Effect.flatMap(reported(despiteOutages(rest.untilWork(isNew))), (wake) => shift(wake, isNew))
     const work = Effect.andThen(restAndWork(true), Effect.forever(restAndWork(false)))
     return yield* Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {
