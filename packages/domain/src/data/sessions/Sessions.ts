@@ -170,6 +170,7 @@ const openSession = <Id>(
     const clock = yield* Clock.Clock
     let sinceMillis = 0
     const { value: origin, version } = yield* versioned(store, "session.open", (tx) => {
+      sessionOps.prefetchOpening(tx)
       refuseDuringRestore(tx)
       const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       sessionOps.open(tx, id, leaseMillis, name, engine.nowMillis(clock))

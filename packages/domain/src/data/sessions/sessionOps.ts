@@ -7,6 +7,7 @@ import { epochOf } from "../../core/commits/Version.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as TokenRules from "../../core/locks/TokenRules.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
 import { isEmptyAction, prefetchActions, runAction } from "./cleanup.ts"
@@ -19,6 +20,12 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
   tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0, atMillis))
 }
 
+const anySessionOf = (tx: TxView) => ({ ...Cells.rangeOf(Cells.prefixes.exists, restrictedTo(tx)), limit: 1 })
+
+/** Fetches in one round trip what `tokenOrigin` and `refuseDuringRestore` read. */
+export const prefetchOpening = (tx: TxView): void =>
+  tx.prefetch([TokenRules.originKey, restoreMarker], [anySessionOf(tx)])
+
 /**
  * Returns the *origin* of the fencing tokens for a session that is about to open. Tokens are counted from that origin,
  * which is a cell of the store (`TokenRules.ts`).
@@ -30,8 +37,8 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
   const user = restrictedTo(tx)
-  const anySession = { ...Cells.rangeOf(Cells.prefixes.exists, user), limit: 1 }
-  tx.prefetch([TokenRules.originKey], [anySession])
+  const anySession = anySessionOf(tx)
+  prefetchOpening(tx)
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
   const version = tx.version
