@@ -24,6 +24,7 @@ const takingLong = [
   "packages/domain/test/work/jobs/groupControls.test.ts",
   "packages/domain/test/work/jobs/jobCombinations.test.ts",
   "packages/domain/test/work/jobs/model/table.test.ts",
+  "packages/domain/test/work/jobs/rest.test.ts",
   "packages/domain/test/data/locks/LockTable.test.ts",
   "packages/domain/test/data/locks/StoreLock.test.ts",
   "packages/domain/test/partitions/copy.test.ts",

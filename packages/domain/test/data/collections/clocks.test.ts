@@ -5,6 +5,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
@@ -15,6 +16,7 @@ import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
 import { waitIterations } from "../../support/internal/Interruptions.ts"
 
 const queue = DQueue.make("queue", { value: Schema.String })
@@ -104,6 +106,22 @@ it("a clock that is set back does not let a worker sleep that waits for the rate
       while (countWaits(clock) === 0) yield* Effect.yieldNow
       yield* set(-3_600_000)
       expect(yield* Fiber.join(second)).toBe("second")
+    })
+  ))
+
+it("a resting worker corrects a delay soon after the clock is set back", () =>
+  run(({ clock, set }) =>
+    Effect.gen(function* () {
+      const jobs = DJobs.make("jobs", { value: Schema.String })
+      const id = yield* jobs.add("late", { delay: "1 hour" })
+      const readyMillis = Effect.map(jobs.get(id), (job) => Option.getOrThrow(job).readyMillis)
+      const wrong = yield* readyMillis
+      const worker = yield* Effect.forkChild(jobs.worker(() => Effect.void))
+      while (countWaits(clock) === 0) yield* Effect.yieldNow
+      yield* set(-7_200_000)
+      yield* Tx.transact(Effect.flatMap(readyMillis, (now) => (now === wrong ? Tx.retry : Effect.void)))
+      expect(wrong - (yield* readyMillis)).toBeCloseTo(7_200_000, -1)
+      yield* Fiber.interrupt(worker)
     })
   ))
 

@@ -142,6 +142,8 @@ it("an idle worker does not read again at the end of each wait", () => {
   return Effect.gen(function* () {
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
     yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
+    // Without a job, the worker would rest.
+    yield* run(jobs.add(1))
     yield* Effect.sleep("4 seconds")
     reads = 0
     yield* Effect.sleep("25 seconds")

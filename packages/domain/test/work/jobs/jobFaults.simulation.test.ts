@@ -5,13 +5,16 @@ import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
-import { DJobs, DMap, Tx } from "../../../src/index.ts"
+import { DJobs, DMap, Sessions, Tx } from "../../../src/index.ts"
+import { quietLeases } from "../../../src/work/jobs/worker/runWorker.ts"
 import { badNetwork } from "../../../testing/FaultyBackend.ts"
 import * as SimCluster from "../../../testing/SimCluster.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 
 const runs = isFullScale ? 200 : 2
 const jobsPerNode = 20
+/** With this lease, workers begin and end their rests in the time in which the cluster has its kills and cuts. */
+const restLeaseMillis = 1_000
 const nodes = ["node1", "node2", "node3"]
 
 const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.spaced(50) })
@@ -24,7 +27,7 @@ const pause = (maxMillis: number) => Effect.flatMap(Random.nextIntBetween(0, max
 const persist = Effect.retry(Schedule.spaced(100))
 
 /** Adds jobs: small and large ones, some delayed. Right after that it looks at some, or removes them. */
-const produce = Effect.fnUntraced(function* (node: string) {
+const produce = Effect.fnUntraced(function* (node: string, rests: boolean) {
   for (let i = 0; i < jobsPerNode; i++) {
     const id = `${node}.${i}`
     const add = Effect.gen(function* () {
@@ -42,7 +45,8 @@ const produce = Effect.fnUntraced(function* (node: string) {
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })
     if (i % 4 === 0) yield* persist(Tx.transact(meddle))
-    if (i % 3 === 0) yield* pause(3_000)
+    if (rests && i % 7 === 0) yield* Effect.delay(pause(4 * restLeaseMillis), quietLeases * restLeaseMillis)
+    else if (!rests && i % 3 === 0) yield* pause(3_000)
   }
 })
 
@@ -51,7 +55,7 @@ const allDone = Effect.gen(function* () {
   return (yield* ledger.size) === nodes.length * jobsPerNode && active + dead + delayed + waiting === 0
 })
 
-const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean) => async () => {
+const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, rests = false) => async () => {
   let running = new Set<string>()
   let succeeded = new Set<string>()
   const twice: Array<string> = []
@@ -70,7 +74,7 @@ const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean) 
   })
   // Workers come and go, two in each process.
   const work = (concurrency: number) =>
-    Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(5_000)))
+    Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(rests ? 60_000 : 5_000)))
   await SimCluster.search({
     ...options,
     runs,
@@ -78,12 +82,12 @@ const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean) 
     node: (name) =>
       Effect.raceAllFirst([
         Effect.andThen(
-          produce(name),
+          produce(name, rests),
           Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
         ),
         work(1),
         work(3)
-      ]),
+      ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined)),
     check: Effect.gen(function* () {
       for (const node of nodes) {
         for (let i = 0; i < jobsPerNode; i++) {
@@ -107,3 +111,5 @@ it(
 )
 
 it("with kills and partitions, every job is done, and booked once", scenario({}, true), 600_000)
+
+it("so it is if workers rest between the jobs", scenario({ kills: 6 }, true, true), 600_000)

@@ -68,6 +68,10 @@ const work = Effect.fnUntraced(function* (
   return starts
 })
 
+/** Ends the rest of the workers, by a job that is almost due. They then look at the time in each tick. */
+const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) =>
+  run(Effect.flatMap(Effect.tap(jobs.add(0, { delay: 900 }), Effect.sleep(100)), jobs.remove))
+
 const many = Array.from({ length: 100 }, (_, value) => ({ value }))
 const threeAMinute = { rateLimit: { max: 3, per: "1 minute" } } as const
 const thrice = (...seconds: Array<number>) => seconds.flatMap((each) => [each, each, each])
@@ -269,11 +273,33 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs()
       const starts = yield* work(world, [process], jobs)
+      yield* wake(process, jobs)
       yield* whileAhead(process.run(Effect.andThen(jobs.hold("20 seconds"), jobs.add(1))))
       yield* Effect.sleep(25 * second)
       expect(starts).toHaveLength(1)
       expect(starts[0]).toBeGreaterThanOrEqual(20)
       expect(yield* (yield* world.open(0)).run(jobs.controls)).toEqual({ isPaused: false })
+    }))
+
+  // Simulated clocks are not watched for jumps, so these workers notice only when their timers end. `clocks.test.ts` has
+  // the watch.
+  test("a resting worker corrects a hold, also for a later process", (world, process, whileAhead) =>
+    Effect.gen(function* () {
+      const jobs = makeJobs()
+      yield* whileAhead(process.run(jobs.hold("20 seconds")))
+      yield* work(world, [yield* world.open(0)], jobs)
+      yield* Effect.sleep(25 * second)
+      expect(yield* (yield* world.open(0)).run(jobs.controls)).toEqual({ isPaused: false })
+    }))
+
+  test("a resting worker corrects a delay behind a job whose time is right", (world, process, whileAhead) =>
+    Effect.gen(function* () {
+      const jobs = makeJobs()
+      const at = new Date((yield* trueMillis) + 2 * hour + minute)
+      const starts = yield* work(world, [process], jobs)
+      yield* whileAhead(process.run(jobs.addMany([{ value: 1, at }, { value: 2, delay: "2 minutes" }])))
+      yield* Effect.sleep(3 * minute)
+      expect(starts).toEqual([179])
     }))
 
   test("a hold ends in a queue without a worker", ({ seconds }, { run }, whileAhead) =>
@@ -289,6 +315,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const start = yield* trueMillis
       yield* process.run(jobs.repeat("often", "1 minute", 1, { start: new Date(start - 30 * second) }))
       const starts = yield* work(world, [process], jobs)
+      yield* wake(process, jobs)
       const later = new Date(start + hour)
       yield* whileAhead(Effect.void)
       yield* process.run(jobs.add(2, { at: later }))

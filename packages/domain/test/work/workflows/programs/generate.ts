@@ -68,6 +68,13 @@ class Programs {
     return this.node("sequence", [...[2_500, 2_500].map((millis) => this.node("step", [], { millis })), rest])
   }
 
+  /** The workers have nothing to do for `millis`, before the rest of the program. */
+  afterPause(millis: number, rest: Node): Node {
+    const wait = this.random.pick(["sleep", "signal", "data"] as const)
+    const pause = this.node(wait, [], wait === "sleep" ? { millis } : { comes: millis })
+    return this.node("sequence", [this.node("step"), pause, rest])
+  }
+
   /** A deploy will add a step to this loop. */
   withLoop(rest: Node): Node {
     const loop = this.node("iterations", [], { millis: this.random.pick([1_200, 2_500]) })
@@ -204,6 +211,16 @@ const withPatch = (random: Prng, programs: Programs, scenario: Scenario): Scenar
     : { ...scenario, program, incidents: [...scenario.incidents, { ...patch, isRolling: true }], twoWorkers: true }
 }
 
+/** Lets the workers rest. An incident comes when they begin to, when their sessions close, or when they wake. */
+const withRest = (random: Prng, programs: Programs, scenario: Scenario): Scenario => {
+  const millis = random.between(30_000, 100_000)
+  const edge = random.pick([random.between(30_000, 85_000), millis - 1_000, millis, millis])
+  const kind = random.pick(["kill", "kill", "outage", "stop"] as const)
+  const incident = { ...incidentOf(random, kind, scenario.program), commits: 4, delay: edge + random.between(-200, 200) }
+  const program = programs.afterPause(millis, scenario.program)
+  return { ...scenario, program, incidents: [...scenario.incidents, incident] }
+}
+
 const withNaps = (random: Prng, node: Node): Node => ({
   ...node,
   parts: node.parts.map((part) => withNaps(random, part)),
@@ -227,5 +244,6 @@ export const generate = (seed: number): Scenario => {
   }
   const patched = random.chance(0.15) ? withPatch(random, programs, scenario) : scenario
   const removes = !scenario.expires && random.chance(allNodes(program).some(isChild) ? 0.3 : 0.05)
-  return { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
+  const whole = { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
+  return random.chance(0.9) ? whole : withRest(random, programs, whole)
 }

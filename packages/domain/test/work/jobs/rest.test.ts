@@ -1,0 +1,353 @@
+/** Workers that rest: they make no call, and all that their ticks do still happens in time. In simulated time. */
+import { Clock, Effect, Fiber, Latch, Logger, Option, Schema, type Scope, Stream } from "effect"
+import { describe, expect, it } from "vitest"
+import type { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as InboxCells from "../../../src/core/InboxCells.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
+import { Operation } from "../../../src/extension.ts"
+import { DJobs, Store } from "../../../src/index.ts"
+import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
+import { LendPlace } from "../../../src/work/jobs/worker/LentPlaces.ts"
+import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
+import { chooseSeed, Prng } from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import * as FarStore from "../../support/FarStore.ts"
+
+const [second, minute, hour, day] = [1_000, 60_000, 3_600_000, 86_400_000]
+const roundTripMillis = 10
+const cells = new JobStates("mails")
+const value = Schema.String
+const mails = DJobs.make("mails", { value })
+
+const makeWorld = Effect.fnUntraced(function* () {
+  const server = MemoryBackend.make()
+  const counts = { reads: 0, commits: 0 }
+  const starts = new Map<string, number>()
+  const isOver = Latch.makeUnsafe()
+  const open = Effect.suspend(() => {
+    const state = { isKilled: false }
+    const unlessKilled = Effect.suspend(() => (state.isKilled ? isOver.await : Effect.void))
+    const oneWay = Effect.andThen(Effect.sleep(roundTripMillis / 2), unlessKilled)
+    const count = (kind: keyof typeof counts) => Effect.sync(() => (counts[kind] += Number(!state.isKilled)))
+    const far = FarStore.remote(server, { there: oneWay, back: oneWay })
+    const backend: Backend["Service"] = {
+      ...far,
+      read: (request) => Effect.andThen(count("reads"), far.read(request)),
+      commit: (requests) => Effect.andThen(count("commits"), far.commit(requests)),
+      changes: (request) => far.changes(request).pipe(Stream.chunks, Stream.tap(() => oneWay), Stream.flattenIterable)
+    }
+    return Effect.map(FarStore.openProcess(backend, { reportMillis: 0 }), ({ run }) => ({ run, state }))
+  })
+  const { run } = yield* open
+  const has = (key: string) => Effect.map(server.read({ keys: [key], ranges: [] }), ({ cells }) => !!cells[0])
+  return {
+    open,
+    run,
+    isOver,
+    starts,
+    hasScheduler: has(cells.scheduler),
+    note: (name: string) => Effect.map(Clock.currentTimeMillis, (now) => void starts.set(name, now)),
+    /** Runs a worker in a process of its own. */
+    start: <E>(worker: Effect.Effect<never, E, Store>) =>
+      Effect.flatMap(open, ({ run }) => Effect.tap(Effect.forkScoped(run(worker)), Effect.sleep(second))),
+    /** Returns the calls of all processes during an effect. */
+    callsIn: Effect.fnUntraced(function* <E>(self: Effect.Effect<unknown, E>) {
+      const { commits, reads } = counts
+      yield* self
+      return { reads: counts.reads - reads, commits: counts.commits - commits }
+    }),
+    /** Runs a change, and returns after how many milliseconds `name` was noted. */
+    millisUntil: Effect.fnUntraced(function* <E>(name: string, change: Effect.Effect<unknown, E, Store>, max = second) {
+      const since = yield* Clock.currentTimeMillis
+      yield* Effect.andThen(run(change), Effect.sleep(max))
+      return (starts.get(name) ?? Infinity) - since
+    })
+  }
+})
+
+type World = Effect.Success<ReturnType<typeof makeWorld>>
+
+const test = (name: string, body: (world: World) => Effect.fn.Return<void, unknown, Scope.Scope>) =>
+  it(name, () =>
+    Effect.flatMap(makeWorld(), (world) =>
+      Effect.ensuring(Effect.gen(() => body(world)), world.isOver.open)
+    ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) => new Sim({ seed: 1, taskMillis: 0.001 }).run(self))
+  )
+
+/** The first two adds of a process also read the Schema. */
+const warmUp = Effect.replicateEffect(Effect.andThen(mails.add("first"), Effect.sleep(second)), 2)
+const untilRest = Effect.sleep(2 * minute)
+const anHour = Effect.sleep(hour)
+const none = { reads: 0, commits: 0 }
+const inRoundTrips = (millis: number) => Math.round(millis / roundTripMillis)
+
+describe("a resting worker makes no call", () => {
+  test("after its start, and commits nothing if the queue has its options", function* ({ callsIn, note, open, start }) {
+    yield* start(mails.worker(note))
+    const { run } = yield* open
+    const started = yield* callsIn(Effect.timeoutOption(run(mails.worker(note)), hour))
+    // It reads the Schema, the queue and the sessions.
+    expect(started).toEqual({ reads: 3, commits: 0 })
+  })
+
+  test("after jobs, beside other workers", function* ({ callsIn, note, run, start, starts }) {
+    yield* start(mails.worker(note))
+    yield* start(mails.worker(note, { concurrency: 4 }))
+    yield* start(mails.batchWorker((jobs) => Effect.forEach(jobs, (job) => note(job.value)), { size: 2, concurrency: 2 }))
+    yield* run(mails.addMany([..."abcdefghi"].map((value) => ({ value }))))
+    yield* untilRest
+    expect([starts.size, yield* callsIn(anHour)]).toEqual([9, none])
+  })
+
+  test("in a paused queue, until it is resumed", function* ({ callsIn, hasScheduler, millisUntil, note, run, start }) {
+    yield* start(mails.worker(note))
+    yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause]))
+    yield* untilRest
+    yield* run(mails.add("held"))
+    yield* Effect.sleep(second)
+    expect([yield* hasScheduler, yield* callsIn(anHour)]).toEqual([false, none])
+    // The resume itself has a read.
+    expect(inRoundTrips(yield* millisUntil("held", mails.resume))).toBe(1 + 4)
+  })
+
+  test("in a queue that was paused during its shift", function* ({ callsIn, note, run, start }) {
+    yield* start(mails.worker(note))
+    yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause, mails.add("held")]))
+    yield* untilRest
+    expect(yield* callsIn(anHour)).toEqual(none)
+  })
+
+  test("when an empty queue is paused or resumed", function* ({ hasScheduler, note, run, start }) {
+    yield* start(mails.worker(note))
+    for (const change of [mails.pause, mails.resume]) {
+      yield* Effect.andThen(run(change), Effect.sleep(second))
+      expect(yield* hasScheduler).toBe(false)
+    }
+  })
+
+  test("until its rate limit lets a job start", function* ({ callsIn, note, run, start, starts }) {
+    const limited = DJobs.make("mails", { value, rateLimit: { max: 1, per: "2 hours" } })
+    yield* start(limited.worker(note))
+    yield* run(limited.addMany([{ value: "a" }, { value: "b" }]))
+    yield* untilRest
+    expect(yield* callsIn(anHour)).toEqual(none)
+    yield* anHour
+    expect((starts.get("b")! - starts.get("a")!) / second).toBeCloseTo(2 * 3_600, 0)
+  })
+
+  test("until a delayed job is due, which starts as promptly as in a shift", function* (world) {
+    const { callsIn, millisUntil, note, run, start, starts } = world
+    yield* start(mails.worker(note))
+    const inShift = (yield* millisUntil("soon", Effect.all([mails.add("a"), mails.add("soon", { delay: 5_000 })]), 6_000)) - 5_000
+    const due = (yield* Clock.currentTimeMillis) + 2 * hour
+    yield* run(mails.add("late", { at: new Date(due) }))
+    yield* untilRest
+    expect(yield* callsIn(anHour)).toEqual(none)
+    yield* anHour
+    expect(starts.get("late")! - due).toSatisfy((millis: number) => millis >= 0 && millis <= inShift)
+  })
+})
+
+describe("the cost of a rest", () => {
+  test("the first job starts in 4 round trips, and the next in 2", function* ({ millisUntil, note, run, start }) {
+    yield* start(mails.worker(note))
+    yield* Effect.andThen(run(warmUp), untilRest)
+    const millis = yield* Effect.forEach(["a", "b"], (name) => millisUntil(name, mails.add(name)))
+    expect(millis.map(inRoundTrips)).toEqual([4, 2])
+  })
+
+  for (const seconds of [25, 76]) {
+    test(`three workers with a job each ${seconds} s commit at most 1.2 times as often as without rests`, function* (world) {
+      const { callsIn, note, run, start, starts } = world
+      yield* Effect.replicateEffect(start(mails.worker(note)), 3)
+      const add = Effect.delay(Effect.suspend(() => run(mails.add(`${starts.size}`))), seconds * second)
+      yield* add
+      const { commits } = yield* callsIn(Effect.replicateEffect(add, 6))
+      // Without rests, each worker has a heartbeat every 2.5 seconds, and a job costs four commits.
+      expect(commits / 6).toBeLessThan(1.2 * ((3 * seconds) / 2.5 + 4))
+    })
+  }
+})
+
+describe("a worker does not rest", () => {
+  const staysAwake = Effect.fnUntraced(function* ({ hasScheduler }: World) {
+    yield* Effect.sleep(140 * second)
+    expect(yield* hasScheduler).toBe(true)
+  })
+
+  test("while its jobs keep coming", function* ({ millisUntil, note, run, start }) {
+    yield* start(mails.worker(note))
+    yield* run(warmUp)
+    for (const name of "abcd") expect(inRoundTrips(yield* millisUntil(name, mails.add(name), 55 * second))).toBe(2)
+  })
+
+  test("while a handler runs", function* ({ millisUntil, note, run, start }) {
+    const handler = (name: string) => (name === "long" ? Effect.sleep(3 * minute) : note(name))
+    yield* start(mails.worker(handler, { concurrency: 2 }))
+    yield* Effect.all([run(warmUp), run(mails.add("long")), untilRest])
+    expect(inRoundTrips(yield* millisUntil("short", mails.add("short")))).toBe(2)
+  })
+
+  test("while a handler has lent its place", function* ({ millisUntil, note, start }) {
+    const lend = Effect.flatMap(LendPlace, (lend) => lend(Effect.sleep(2 * minute)))
+    yield* start(mails.worker((name) => Effect.andThen(lend, note(name))))
+    expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
+  })
+
+  test("while it waits for a permit, which it would keep from other workers", function* ({ note, run, start, starts }) {
+    const permits = new SharedPermits(1)
+    const other = DJobs.make("other", { value })
+    const options = { concurrency: 1, permits }
+    permits.occupy(1)
+    yield* start(Effect.raceFirst(mails.worker(note, options), other.worker(note, options)))
+    yield* run(Effect.flatMap(Effect.tap(mails.add("removed"), Effect.sleep(second)), mails.remove))
+    yield* Effect.andThen(untilRest, run(other.add("a")))
+    permits.release(1)
+    yield* Effect.sleep(second)
+    expect([...starts.keys()]).toEqual(["a"])
+  })
+
+  const addRow = (value: unknown) =>
+    Operation.make(Store, "addRow", (tx) => {
+      const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value }))
+      tx.set(InboxCells.rowKey("mails", "waiting", encodePart(1)), row)
+    })
+
+  test("when the inbox gets a row, as from a restore", function* ({ millisUntil, note, start }) {
+    yield* start(mails.worker(note))
+    expect(yield* millisUntil("restored", addRow("restored"))).toBeLessThan(second)
+  })
+
+  test("while the inbox has a refused row", function* (world) {
+    yield* world.start(mails.worker(world.note))
+    yield* Effect.andThen(world.run(addRow(1)), Effect.sleep(second))
+    // It commits only heartbeats, and does not stop and start again.
+    expect((yield* world.callsIn(staysAwake(world))).commits).toBe(140 / 2.5)
+  })
+
+  test("while a job is set aside that it can read", function* ({ note, open, run, start, starts }) {
+    const older = DJobs.make("mails", { value: Schema.Literals(["a"]) })
+    const newer = DJobs.make("mails", { value: Schema.Literals(["a", "b"]) })
+    const old = yield* open
+    yield* old.run(Effect.flatMap(older.add("a"), older.remove))
+    yield* run(newer.add("b"))
+    // Its delay grows with each time that the job is set aside.
+    yield* Effect.timeoutOption(old.run(older.worker(note)), 3 * minute)
+    const { readyMillis } = (yield* run(newer.list("delayed")))[0]!
+    yield* start(newer.worker(note))
+    expect(starts.get("b")).toBeLessThan(readyMillis - 2 * second)
+  })
+})
+
+describe("a resting worker", () => {
+  const cancelled = (jobs: typeof mails, id: string) => Effect.andThen(jobs.add(id, { id, delay: day }), jobs.cancel(id))
+
+  test("takes over the job of a process that has died", function* ({ note, open, run, start, starts }) {
+    const dying = yield* open
+    yield* run(mails.add("abandoned"))
+    yield* Effect.forkScoped(dying.run(mails.process(() => Effect.never)))
+    yield* Effect.sleep(second)
+    yield* Effect.andThen(start(mails.worker(note)), untilRest)
+    dying.state.isKilled = true
+    yield* Effect.sleep(16 * second)
+    expect([...starts.keys()]).toEqual(["abandoned"])
+  })
+
+  test("removes a job when it was kept long enough", function* ({ note, run, start }) {
+    const jobs = DJobs.make("mails", { value, keepCancelled: "1 hour" })
+    yield* start(jobs.worker(note))
+    yield* run(cancelled(jobs, "a"))
+    const isKept = Effect.map(run(jobs.get("a")), Option.isSome)
+    expect([yield* Effect.delay(isKept, hour - second), yield* Effect.delay(isKept, 2 * second)]).toEqual([true, false])
+  })
+
+  test("removes the jobs beyond a limit", function* ({ hasScheduler, note, run, start }) {
+    const jobs = DJobs.make("mails", { value, maxCancelled: 1 })
+    yield* start(jobs.worker(note))
+    yield* Effect.andThen(run(cancelled(jobs, "a")), Effect.sleep(second))
+    expect(yield* hasScheduler).toBe(false)
+    yield* Effect.andThen(run(cancelled(jobs, "b")), Effect.sleep(second))
+    expect(yield* run(jobs.counts)).toMatchObject({ cancelled: 1 })
+  })
+
+  test("stores how long it keeps jobs, for the time after its end", function* ({ note, run, start }) {
+    yield* run(cancelled(mails, "a"))
+    for (const keepCancelled of [1_000 * day, hour])
+      yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
+    yield* Effect.sleep(3 * day)
+    expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
+  })
+
+  test("ends the hold of a group", function* ({ note, open, run, start }) {
+    yield* start(mails.worker(note))
+    yield* Effect.andThen(run(mails.group("g").hold("1 hour")), Effect.sleep(hour + 3 * second))
+    const lapses = Operation.make(Store, "lapses", (tx) =>
+      tx.range({ start: cells.groups.lapses, end: `${cells.groups.lapses}\xff` })
+    )
+    expect(yield* (yield* open).run(lapses)).toEqual([])
+  })
+
+  const kill = Effect.andThen(mails.add("dead", { maxAttempts: 1 }), Effect.ignore(mails.process(() => Effect.fail("no"))))
+
+  test("runs `onDead` for a death in a process without that option", function* ({ note, open, run, start, starts }) {
+    const other = yield* open
+    yield* run(mails.add("dead", { maxAttempts: 1 }))
+    yield* Effect.forkScoped(other.run(mails.process(() => Effect.delay(Effect.fail("no"), 3 * minute))))
+    yield* Effect.sleep(second)
+    yield* start(DJobs.make("mails", { value, onDead: note }).worker(() => Effect.void))
+    yield* Effect.sleep(3 * minute)
+    expect([...starts.keys()]).toEqual(["dead"])
+  })
+
+  test("without `onDead` removes the deaths that nobody has wanted for a week", function* ({ note, run, start }) {
+    yield* Effect.flatMap(start(DJobs.make("mails", { value, onDead: note }).worker(note)), Fiber.interrupt)
+    yield* run(kill)
+    yield* start(mails.worker(note))
+    const deaths = run(Operation.make(Store, "deaths", (tx) => cells.onDeadQueue.first(tx, 1).length))
+    expect([yield* Effect.delay(deaths, 7 * day - minute), yield* Effect.delay(deaths, minute)]).toEqual([1, 0])
+  })
+})
+
+test("a new worker takes the role of the scheduler, so that its options rule", function* ({ note, run, start }) {
+  const keeping = (keepCompleted: number) => DJobs.make("mails", { value, keepCompleted })
+  yield* start(keeping(10 * second).worker(note))
+  yield* Effect.andThen(run(mails.add("a")), Effect.sleep(second))
+  yield* start(keeping(hour).worker(note))
+  yield* Effect.sleep(20 * second)
+  expect(yield* run(mails.counts)).toMatchObject({ completed: 1 })
+})
+
+const firstSeed = chooseSeed()
+
+for (let seed = firstSeed; seed < firstSeed + (isFullScale ? 200 : 4); seed++) {
+  test(`each job is done in time, with kills at the edges of a rest (WEFT_SEED=${seed})`, function* (world) {
+    const { callsIn, note, open, run, starts } = world
+    const random = new Prng(seed)
+    const handler = (name: string) => Effect.delay(note(name), random.pick([0, 30, 500]))
+    const startWorker = Effect.tap(open, ({ run }) =>
+      Effect.forkScoped(run(mails.worker(handler, { concurrency: random.between(1, 3), grace: 0 })))
+    )
+    const workers = yield* Effect.replicateEffect(startWorker, 2)
+    for (let round = 0; round < 5; round++) {
+      // A shift ends after 60 or 70 seconds, and its session 10 to 15 seconds later.
+      const pause = random.pick([60, 70, 75, 80, 85, 200]) * second + random.between(0, 150)
+      const delay = random.pick([0, 0, pause])
+      const kill = Effect.suspend(() => {
+        const victim = random.below(workers.length)
+        workers[victim]!.state.isKilled = true
+        return Effect.map(Effect.delay(startWorker, 30 * second), (next) => void (workers[victim] = next))
+      })
+      const isKilling = random.chance(0.6)
+      if (isKilling) yield* Effect.forkScoped(Effect.delay(kill, pause + random.between(-60, 120)))
+      const due = (yield* Clock.currentTimeMillis) + pause
+      yield* Effect.delay(run(mails.add(`${round}`, { delay })), pause - delay)
+      yield* Effect.sleep(delay)
+      while (!starts.has(`${round}`) && (yield* Clock.currentTimeMillis) < due + 20 * second) yield* Effect.sleep(50)
+      expect(starts.get(`${round}`)! - due).toBeLessThan(isKilling ? 17 * second : second)
+    }
+    yield* Effect.sleep(3 * minute)
+    expect(yield* callsIn(anHour)).toEqual(none)
+  })
+}
