@@ -333,6 +333,24 @@ it.each(Object.entries(troubles))("it is one problem if %s", (_, [plant, line]) 
   )
 )
 
+it("a resting worker is no problem, and its queue is one after it has gone", () =>
+  simulate(
+    Effect.gen(function* () {
+      const worker = yield* start(
+        Effect.provideService(
+          backups.worker(() => works),
+          Sessions.Lease,
+          "10 seconds"
+        )
+      )
+      yield* left(nightly, "33 hours")
+      expect([yield* inProcess(InspectProcesses.sessions), yield* lines]).toEqual([[], []])
+      worker.interruptUnsafe()
+      yield* Effect.sleep("24 hours")
+      expect(yield* lines).toEqual([expect.stringMatching(/"nightly": was due 9h ago · Check that a worker runs/)])
+    })
+  ))
+
 it("a failure stays until a later night has worked", () =>
   simulate(
     Effect.gen(function* () {

@@ -245,5 +245,5 @@ export const generate = (seed: number): Scenario => {
   const patched = random.chance(0.15) ? withPatch(random, programs, scenario) : scenario
   const removes = !scenario.expires && random.chance(allNodes(program).some(isChild) ? 0.3 : 0.05)
   const whole = { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
-  return random.chance(0.9) ? whole : withRest(random, programs, whole)
+  return random.below(10) === 4 ? withRest(random, programs, whole) : whole
 }
