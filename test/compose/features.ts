@@ -258,8 +258,8 @@ const farClient = Layer.unwrap(
   Effect.map(SocketServer.SocketServer, ({ address }) => Client.layer(far, `weft://${address}`))
 ).pipe(Layer.provide(StoreServer.layerWith(far, { port: 0 })), Layer.provide(Store.layer(MemoryBackend.layer())))
 
-/** All services and workers that the rows need, on the `Store` that it is given. */
-export const application = Layer.mergeAll(
+/** All services and workers that the rows need, on the `Store` that it is given, but for the client of "Collections". */
+export const withoutSockets = Layer.mergeAll(
   Plain.toLayer(({ id }) => countStep(id)),
   Waiting.toLayer(({ id }) => Effect.andThen(DurableDeferred.await(Go), countStep(id))),
   Layer.effectDiscard(Effect.forkScoped(jobs.worker((id) => counts.add(id, 1), { grace: 0 }))),
@@ -279,7 +279,8 @@ export const application = Layer.mergeAll(
     ),
     Billing.layer(MemoryBackend.layer()),
     Tenants.layer,
-    Shards.layer,
-    farClient
+    Shards.layer
   ])
 )
+
+export const application = Layer.provideMerge(withoutSockets, farClient)

@@ -37,7 +37,9 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  private readonly sim = Sim.make({ idleIterations: 1 })
+  /** How many calls have reached the faulty store. */
+  calls = 0
+  readonly sim = Sim.make({ idleIterations: 1 })
   private readonly store = MemoryBackend.make()
   private fault: Fault = {}
   private readonly healed = Latch.makeUnsafe(true)
@@ -53,6 +55,7 @@ export class Stage {
 
   private unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
     return Effect.suspend(() => {
+      if (call !== "response") this.calls++
       const fault = this.fault[call]
       if (fault === undefined) return run()
       if (typeof fault === "object") return Effect.fail(fault)
@@ -138,9 +141,9 @@ export class Stage {
     })
   }
 
-  run<A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> {
+  run<A, E>(program: Effect.Effect<A, E, Scope.Scope>, limit: Duration.Input = "10 minutes"): Promise<A> {
     const logger = Logger.make(({ message }) => this.logs.push(String(message)))
-    return this.sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, "5 minutes")), Logger.layer([logger])))
+    return this.sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, limit)), Logger.layer([logger])))
   }
 
   countLogs(text: string): number {

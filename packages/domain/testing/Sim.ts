@@ -87,6 +87,11 @@ export class Sim implements Scheduler.Scheduler {
     this.clock = this.makeClock()
   }
 
+  /** The number of timers that are set. */
+  get timers(): number {
+    return this.sleepers.length
+  }
+
   /** Provides the scheduler, the clock and randomness to a program and to all fibers that it forks. */
   provide<A, E, R>(program: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return program.pipe(

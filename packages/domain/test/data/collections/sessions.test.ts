@@ -83,6 +83,9 @@ const start = (layer: Layer.Layer<Store>) =>
     }
   })
 
+/** Opens the shared session, and keeps it open although it holds nothing. */
+const pinned = Effect.tap(Sessions.current(Store), ({ pin }) => Effect.sync(pin))
+
 const settle = (times = 40) => Effect.repeat(Effect.yieldNow, { times })
 const pass = (millis: number, step = 500) =>
   Effect.gen(function* () {
@@ -138,8 +141,8 @@ describe("sessions", () => {
       Effect.gen(function* () {
         const w = world()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
-        const session = yield* a.run(Sessions.current(Store))
-        yield* b.run(Sessions.current(Store))
+        const session = yield* a.run(pinned)
+        yield* b.run(pinned)
         expect(yield* a.run(Sessions.current(Store))).toBe(session)
         yield* pass(60_000)
         expect(session.isLost()).toBe(false)
@@ -158,8 +161,8 @@ describe("sessions", () => {
         const w = world()
         const silent = w.process()
         const [a, b] = [yield* start(silent.layer), yield* start(w.process().layer)]
-        const session = yield* a.run(Sessions.current(Store))
-        yield* b.run(Sessions.current(Store))
+        const session = yield* a.run(pinned)
+        yield* b.run(pinned)
         const held = yield* Effect.forkChild(Effect.result(session.guard(Effect.never)))
         yield* pass(5_000)
         silent.state.frozen = true
@@ -245,7 +248,7 @@ describe("acknowledged takes", () => {
       Effect.gen(function* () {
         const w = world()
         const witness = yield* start(w.process().layer)
-        yield* witness.run(Sessions.current(Store))
+        yield* witness.run(pinned)
         yield* witness.run(queue.offerAll(["poison", "good"]))
         for (let i = 1; i <= 3; i++) {
           const dying = w.process()

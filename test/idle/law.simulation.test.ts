@@ -1,0 +1,105 @@
+/**
+ * A store that holds nothing, and has nothing due, has no timer and makes no call. The rows are those of two tables that
+ * must be complete: each wait and stream (`outages/table.ts`), and each feature (`compose/features.ts`).
+ */
+import { Effect, Latch, Layer, Record, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DJobs, Partitions } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Collections } from "@weft/server"
+import { features, withoutSockets } from "../compose/features.ts"
+import { Stage } from "../outages/stage.ts"
+import { type Row, table } from "../outages/table.ts"
+
+/** Long enough for a worker to rest, for its session to close, and for the last report. */
+const untilRest = Effect.sleep("3 minutes")
+
+/** The time limit of the stage is a timer, too. */
+const timersOf = (stage: Stage) => stage.sim.timers - 1
+
+/** Messages, finished jobs and the like are due when they expire. No timer may be left after that. */
+const expectNoTimer = (stage: Stage) => Effect.map(Effect.sleep("100 days"), () => (timersOf(stage) > 0 && console.log("DBG", stage.calls, (stage.sim as any).sleepers.map((s: any) => (s.at - stage.sim.elapsedMillis) / 864e5)), expect(timersOf(stage)).toBe(0)))
+
+const callsDuring = (stage: Stage, wait: Effect.Effect<void>) =>
+  Effect.suspend(() => {
+    const before = stage.calls
+    return Effect.map(wait, () => stage.calls - before)
+  })
+
+const keepsItsPlace = "It keeps its place among the waiters, which the session holds."
+const isPolling = "The row itself reads again and again."
+
+/** The rows that don't rest, with the reason. */
+const awake: Record<string, string> = {
+  "TupleSpace.take": keepsItsPlace,
+  "TupleSpace.takeLeased": keepsItsPlace,
+  "Barrier.await": keepsItsPlace,
+  "RangeReads.stream, of a map": isPolling,
+  "RangeReads.stream, of an index": isPolling
+}
+
+/** Gives a consumer its numbers 1 and 2, each followed by a rest. It must see each at once. */
+const restTwice = Effect.fnUntraced(function* (stage: Stage, row: Row, isRemote: boolean) {
+  const api = { subject: row.make("subject") }
+  const other = yield* stage.healthy
+  const process = yield* isRemote ? stage.client(api) : stage.local
+  const handle = isRemote ? (Collections.remote<{}>(api) as typeof api).subject : api.subject
+  if (row.prepare !== undefined) yield* other.run(row.prepare(api.subject))
+  const release = Latch.makeUnsafe()
+  if (row.hold !== undefined) for (const n of [1, 2, 3]) yield* other.fork(row.hold(api.subject, n, release.await))
+  yield* Effect.sleep(500)
+  const seen: Array<number> = []
+  yield* process.fork(row.consume(handle, (n) => Effect.sync(() => seen.push(n))))
+  yield* Effect.delay(release.open, 500)
+  for (const n of [1, 2]) {
+    if (row.produce !== undefined) yield* other.run(row.produce(api.subject, n))
+    yield* Effect.sleep("2 seconds")
+    if (row.produce !== undefined) expect(seen).toEqual([1, 2].slice(0, n))
+    yield* untilRest
+    expect(yield* callsDuring(stage, Effect.sleep("1 minute"))).toBe(0)
+  }
+})
+
+const resting = Object.entries(Record.filter(table, (_, name) => !(name in awake)))
+
+describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
+  it.for(resting)("%s has no timer", async ([, row]) => {
+    const stage = new Stage()
+    await stage.run(Effect.andThen(restTwice(stage, row, false), expectNoTimer(stage)), "1000 days")
+  })
+
+  // The timers of a connection notice that it is silent.
+  it.for(resting.filter(([, { isLocal }]) => !isLocal))("%s of a client", async ([, row]) => {
+    const stage = new Stage()
+    await stage.run(restTwice(stage, row, true))
+  })
+})
+
+it("an application that has used each feature makes no call, and has no timer once nothing is due", () => {
+  const stage = new Stage()
+  const application = Effect.gen(function* () {
+    const context = yield* Layer.build(withoutSockets)
+    // "Collections" needs a socket. The rows of a client above stand for it.
+    for (const { before = Effect.void, call } of features.filter(({ name }) => name !== "Collections"))
+      yield* Effect.provideContext(Effect.andThen(before, call), context)
+    yield* untilRest
+    expect(yield* callsDuring(stage, Effect.sleep("10 minutes"))).toBe(0)
+    yield* expectNoTimer(stage)
+  })
+  return stage.run(
+    Effect.flatMap(stage.local, ({ run }) => run(application)),
+    "1000 days"
+  )
+})
+
+it("the workers of partitions have no timer", () => {
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => MemoryBackend.layer() }) {}
+  const mails = DJobs.make("mails", { value: Schema.Int })
+  const stage = new Stage()
+  const program = Effect.gen(function* () {
+    yield* Effect.forkScoped(Shards.worker(mails, () => Effect.void))
+    yield* untilRest
+    expect(timersOf(stage)).toBe(0)
+  })
+  return stage.run(Effect.provide(program, Shards.layer))
+})
