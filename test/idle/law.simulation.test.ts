@@ -14,11 +14,16 @@ import { type Row, table } from "../outages/table.ts"
 /** Long enough for a worker to rest, for its session to close, and for the last report. */
 const untilRest = Effect.sleep("3 minutes")
 
-/** The time limit of the stage is a timer, too. */
-const timersOf = (stage: Stage) => stage.sim.timers - 1
-
 /** Messages, finished jobs and the like are due when they expire. No timer may be left after that. */
-const expectNoTimer = (stage: Stage) => Effect.map(Effect.sleep("100 days"), () => (timersOf(stage) > 0 && console.log("DBG", stage.calls, (stage.sim as any).sleepers.map((s: any) => (s.at - stage.sim.elapsedMillis) / 864e5)), expect(timersOf(stage)).toBe(0)))
+const expectNoTimer = Effect.fnUntraced(function* ({ sim }: Stage) {
+  // A short period would make the long sleep below take for ever, so this looks for one first.
+  const { timersSet } = sim
+  yield* Effect.sleep("1 minute")
+  expect(sim.timersSet - timersSet).toBe(1)
+  yield* Effect.sleep("100 days")
+  // The time limit of the stage is a timer, too.
+  expect(sim.timers).toBe(1)
+})
 
 const callsDuring = (stage: Stage, wait: Effect.Effect<void>) =>
   Effect.suspend(() => {
@@ -99,7 +104,7 @@ it("the workers of partitions have no timer", () => {
   const program = Effect.gen(function* () {
     yield* Effect.forkScoped(Shards.worker(mails, () => Effect.void))
     yield* untilRest
-    expect(timersOf(stage)).toBe(0)
+    yield* expectNoTimer(stage)
   })
-  return stage.run(Effect.provide(program, Shards.layer))
+  return stage.run(Effect.provide(program, Shards.layer), "1000 days")
 })

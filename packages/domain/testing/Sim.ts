@@ -87,7 +87,12 @@ export class Sim implements Scheduler.Scheduler {
     this.clock = this.makeClock()
   }
 
-  /** The number of timers that are set. */
+  /** The number of timers that were ever set. */
+  get timersSet(): number {
+    return this.sleepCount
+  }
+
+  /** The number of timers that are waiting now. */
   get timers(): number {
     return this.sleepers.length
   }

@@ -85,7 +85,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
    * offers are collected here until `takes` has made them all.
    */
   private readonly offers: Array<readonly [nonce: string, Effect.Effect<Offer, TakeFailure>]> = []
-  private readonly wakeUps = { decide: makeWakeUp(), look: makeWakeUp(), orphans: makeWakeUp() }
+  private readonly wakeUps = { decide: makeWakeUp(), look: makeWakeUp(), orphans: makeWakeUp(), idle: makeWakeUp() }
   /**
    * Whether `takes` has the tickets of one version of the store. Many tickets are read in pages of different versions.
    * This is `false` until the stream of changes has reached the last of these.
@@ -151,7 +151,9 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   }
 
   private untilIdle(): Effect.Effect<void> {
+    // While anything waits, this has no timer.
     return Effect.suspend(() => {
+      if (!this.isIdle) return Effect.andThen(Queue.take(this.wakeUps.idle), this.untilIdle())
       const before = this.takeCount
       return Effect.flatMap(Effect.sleep(idleMillis), () =>
         this.isIdle && this.takeCount === before ? Effect.void : this.untilIdle()
@@ -219,6 +221,12 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     if (--this.takers.get(nonce)!.copies > 0) return
     this.takers.delete(nonce)
     this.takes.remove(nonce)
+    if (this.isIdle) wake(this.wakeUps.idle)
+  }
+
+  dropReader(reader: Reader<T>): void {
+    this.readers.delete(reader)
+    if (this.isIdle) wake(this.wakeUps.idle)
   }
 
   private withStore<A, E>(self: Effect.Effect<A, E, any>): Effect.Effect<A, E> {

@@ -434,7 +434,7 @@ export const read = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
       watcher.readers.add(reader)
       return Effect.ensuring(
         Effect.andThen(watcher.waitUntilFollowing, follow),
-        Effect.sync(() => watcher.readers.delete(reader))
+        Effect.sync(() => watcher.dropReader(reader))
       )
     })
     return { tuple }

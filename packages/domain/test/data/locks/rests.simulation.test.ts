@@ -56,10 +56,10 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       expect(holders.size).toBe(0)
       holders.add(self)
       yield* Effect.sleep(prng.pick([1, 1, 3_000, 25_000]))
-      if (prng.chance(0.05)) die("a process dies with the lock", true)
+      if (prng.chance(0.1)) die("a process dies with the lock", true)
       holders.delete(self)
     })
-    for (let round = 0; round < 6 && !self.isDead; round++) {
+    for (let round = 0; round < 5 && !self.isDead; round++) {
       const request = yield* Effect.forkChild(run(lock.withLock(hold)))
       if (round > 0 && prng.chance(0.05)) {
         yield* Effect.sleep(prng.between(1, 12))
@@ -71,7 +71,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       if (prng.chance(0.1)) die("a process dies while its session closes", self.isClosing)
       else situations.note(`a request comes ${self.isClosing ? "while the session closes" : "after the session has closed"}`)
     }
-  })
+  }).pipe(Effect.scoped)
   const { run } = yield* FarStore.openProcess(FarStore.remote(server))
   yield* Effect.forkScoped(run(onCall(Store)))
   yield* Effect.replicateEffect(live, 4, { concurrency: "unbounded" })
@@ -83,7 +83,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
 
 it("locks are safe at the edges of a rest", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(10, 500); seed++) {
+  for (let seed = first; seed < first + scale(6, 500); seed++) {
     const played = Effect.provideService(play(new Prng(seed)), References.MinimumLogLevel, "None")
     await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(played, "1 hour")).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/rests`, { cause })

@@ -239,6 +239,6 @@ it(
     const ref = DRef.make("ref", { value: Schema.Int, initial: 0 })
     for (let i = 0; i < 100; i++) yield* run(Effect.delay(ref.set(i), "5 seconds"))
     const { engine } = yield* run(Store)
-    expect((engine as any).speculativeReads.recent.length).toBeLessThan(15)
+    expect(engine.groupCommit!.speculativeReads["recent"].length).toBeLessThan(15)
   })
 )

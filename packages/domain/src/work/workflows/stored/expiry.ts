@@ -5,9 +5,11 @@ import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { encode } from "../../../core/keys/KeyCodec.ts"
+import type { Chore } from "../../../stm/client/DueWork.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { type Executions, now, together } from "./Executions.ts"
+import { forever } from "./outcomes.ts"
 
 /** How many executions are deleted at a time. */
 const pageSize = 100
@@ -36,7 +38,10 @@ export const expireSome = Effect.fnUntraced(function* (executions: Executions, k
   return (yield* now) + sleepMillis + Math.min(keepMillis / 10, maxLateMillis) * (yield* Random.next)
 })
 
-/** Makes the deletion a chore of this process, until `scope` closes. */
+/**
+ * Makes the deletion a chore of this process, until `scope` closes. If a later run of the chore finds that no execution
+ * has ended, it waits for one instead of running again. The first run does not, so that a short process follows nothing.
+ */
 export const startExpiry = Effect.fnUntraced(function* (
   executions: Executions,
   keepMillis: number,
@@ -45,7 +50,17 @@ export const startExpiry = Effect.fnUntraced(function* (
   const { engine } = yield* Store
   // The scope closes before the store does, and a short process does its share only then.
   const isOver = () => scope.state._tag === "Closed" && !engine.isClosing
-  const step = Effect.suspend(() => (isOver() ? Effect.undefined : expireSome(executions, keepMillis)))
   const key = encode([null, "executions", engine.uniqueNumber()])
-  engine.dueWork.schedule({ key, store: Store, step }, Number.POSITIVE_INFINITY, yield* Clock.Clock, "ownWrite")
+  const clock = yield* Clock.Clock
+  const hasAny = Effect.map(executions.ended.first(), Option.isSome)
+  let runs = 0
+  const step: Chore["step"] = Effect.gen(function* () {
+    if (isOver()) return undefined
+    if (runs++ === 0 || engine.isClosing || (yield* hasAny)) return yield* expireSome(executions, keepMillis)
+    const anyEnded = forever(Tx.transact(Effect.flatMap(hasAny, Tx.check)))
+    const later = Effect.map(anyEnded, () => schedule(engine.nowMillis(clock)))
+    return yield* Effect.as(Effect.forkIn(later, scope), undefined)
+  })
+  const schedule = (dueMillis: number) => engine.dueWork.schedule({ key, store: Store, step }, dueMillis, clock, "ownWrite")
+  schedule(Number.POSITIVE_INFINITY)
 })
