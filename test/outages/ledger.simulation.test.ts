@@ -108,7 +108,8 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
     const life = Effect.gen(function* () {
       const fiber = yield* process.fork(consume(isRemote ? remote[name] : handle))
       const pause = Effect.suspend(() => Effect.sleep(prng.between(500, 9000)))
-      const time = isRough && !isStream ? Effect.asVoid(Effect.repeat(pause, { until: () => interrupts })) : Effect.never
+      const time =
+        isRough && !isStream ? Effect.asVoid(Effect.repeat(pause, { until: () => interrupts })) : Effect.never
       const end = yield* Effect.raceFirst(time, Fiber.await(fiber))
       if (end !== undefined) problems.push(`${name} has ended: ${String(end)}`)
       yield* Fiber.interrupt(fiber)
@@ -126,7 +127,9 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   for (let round = 0; round < 4; round++) {
     interrupts = isRough && round !== restRound
     // Sessions close after 10 to 15 seconds without use, and workers rest after 60. So the outage may meet either edge.
-    yield* Effect.sleep(round === restRound ? prng.pick([prng.between(10_000, 25_000), prng.between(60_000, 95_000)]) : 3000)
+    yield* Effect.sleep(
+      round === restRound ? prng.pick([prng.between(10_000, 25_000), prng.between(60_000, 95_000)]) : 3000
+    )
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))
     yield* stage.outage(prng.pick(faults), Effect.sleep(prng.pick([20, 1000, 5500, isRough ? 14_000 : 5500])))

@@ -158,7 +158,7 @@ const run = (options: Options, file: string) =>
     // Whatever happens, no process is left behind.
     yield* Effect.addFinalizer(() => Effect.sync(() => crew.workers.forEach((child) => child.kill("SIGKILL"))))
     // This process observes the sessions of the others as well.
-    yield* Sessions.current(Store)
+    yield* Effect.tap(Sessions.current(Store), ({ pin }) => Effect.sync(pin))
     for (let i = 0; i < (options.processes ?? 4); i++) yield* Effect.promise(() => crew.start())
     const isBroken = (): boolean => crew.failures.length + audit.wrong.length > 0
     const isEmpty = (): boolean =>

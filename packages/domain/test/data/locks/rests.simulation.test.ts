@@ -69,7 +69,10 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       yield* Effect.andThen(closes.close, closes.await)
       yield* Effect.sleep(prng.pick([0, prng.between(1, 8), prng.between(1, 20_000)]))
       if (prng.chance(0.1)) die("a process dies while its session closes", self.isClosing)
-      else situations.note(`a request comes ${self.isClosing ? "while the session closes" : "after the session has closed"}`)
+      else
+        situations.note(
+          `a request comes ${self.isClosing ? "while the session closes" : "after the session has closed"}`
+        )
     }
   }).pipe(Effect.scoped)
   const { run } = yield* FarStore.openProcess(FarStore.remote(server))

@@ -187,6 +187,18 @@ describe("a process on call", () => {
   )
 
   it(
+    "removes a dead session that holds nothing",
+    inWorld(function* ({ open, sessions }) {
+      const [{ fork }, dying] = [yield* open(), yield* open()]
+      yield* Effect.andThen(fork(onCall(Store)), Effect.sleep("1 minute"))
+      yield* dying.run(current)
+      dying.state.isDead = true
+      yield* Effect.sleep(15_000)
+      expect(sessions()).toBe(0)
+    })
+  )
+
+  it(
     "stops waiting with its last caller",
     inWorld(function* ({ open }) {
       const [left, other] = [yield* open(), yield* open()]

@@ -43,7 +43,7 @@ export class CleanupObserver {
 
   readonly run = (leaseMillis: number): Effect.Effect<never, StoreError, Store> =>
     Effect.gen({ self: this }, function* () {
-      yield* Sessions.current(Store)
+      yield* Effect.tap(Sessions.current(Store), ({ pin }) => Effect.sync(pin))
       for (;;) {
         yield* Effect.sleep(Duration.millis(leaseMillis / 4))
         for (const [sid, polls] of this.pollsBySession) {

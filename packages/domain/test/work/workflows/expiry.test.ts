@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { expireSome } from "../../../src/work/workflows/stored/expiry.ts"
+import { expireSome, startExpiry } from "../../../src/work/workflows/stored/expiry.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { executions } from "../../support/workflows/support.ts"
@@ -32,4 +32,17 @@ it("a late expiry keeps the journal of a new execution with the same id", () =>
     })
     yield* Effect.all([late.run(expireSome(executions, keepMillis)), overtake], { concurrency: 2 })
     assert.deepStrictEqual(yield* fast.run(journal.values()), [{ at: 3, value: "new" }])
+  }).pipe(Effect.scoped, (test) => new Sim().run(test)))
+
+it("a process that has found no ended execution for long still deletes that of another process", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const [resting, other] = [yield* openProcess(remote(server)), yield* openProcess(remote(server))]
+    yield* resting.run(startExpiry(executions, 60_000, yield* Effect.scope))
+    for (const id of ["a", "b"]) {
+      yield* Effect.sleep("3 hours")
+      yield* other.run(ended.set(["Order", other.engine.nowMillis(), id], "success"))
+      assert.strictEqual(yield* other.run(Effect.delay(ended.size, "59 seconds")), 1)
+      assert.strictEqual(yield* other.run(Effect.delay(ended.size, "10 seconds")), 0)
+    }
   }).pipe(Effect.scoped, (test) => new Sim().run(test)))

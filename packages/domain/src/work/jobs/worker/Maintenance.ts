@@ -301,7 +301,8 @@ export class Maintenance {
       // scheduler doesn't count as late if the first delayed job has changed since the last tick.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
-      const takesOver = !isSame(scheduler, name) && ((isNew && claimsRole) || scheduler === undefined || lateMillis <= nowMillis)
+      const takesOver =
+        !isSame(scheduler, name) && ((isNew && claimsRole) || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = takesOver || isSame(scheduler, name)
       const isDue = isScheduler && dueMillis <= nowMillis
       // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
@@ -365,7 +366,10 @@ export class Maintenance {
    * Makes the loops that run these ticks, as the scheduler or standing by. `claimsRole` is set for a new worker, and not
    * for one that has woken from a rest.
    */
-  scheduler(claimsRole: boolean, taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+  scheduler(
+    claimsRole: boolean,
+    taker?: Taker
+  ): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.base
     let name: WorkerName | undefined
     let next: NextTick | undefined

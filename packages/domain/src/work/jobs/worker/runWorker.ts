@@ -109,7 +109,10 @@ interface WorkerSteps {
    * Makes the loops that make due jobs ready and remove old jobs (`Maintenance.ts`). If the shift begins for a duty,
    * `begin` runs before the first job is taken.
    */
-  readonly scheduler: (isNew: boolean, taker?: Taker) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (
+    isNew: boolean,
+    taker?: Taker
+  ) => WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -180,7 +183,8 @@ export const runWorker = (steps: WorkerSteps): Effect.Effect<never, StoreError, 
         Effect.forEach(both, ({ stop }) => stop, unbounded)
       )
     }
-    const restAndWork = (isNew: boolean) => Effect.flatMap(reported(despiteOutages(rest.untilWork(isNew))), (wake) => shift(wake, isNew))
+    const restAndWork = (isNew: boolean) =>
+      Effect.flatMap(reported(despiteOutages(rest.untilWork(isNew))), (wake) => shift(wake, isNew))
     const work = Effect.andThen(restAndWork(true), Effect.forever(restAndWork(false)))
     return yield* Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {

@@ -61,6 +61,7 @@ export const startExpiry = Effect.fnUntraced(function* (
     const later = Effect.map(anyEnded, () => schedule(engine.nowMillis(clock)))
     return yield* Effect.as(Effect.forkIn(later, scope), undefined)
   })
-  const schedule = (dueMillis: number) => engine.dueWork.schedule({ key, store: Store, step }, dueMillis, clock, "ownWrite")
+  const schedule = (dueMillis: number) =>
+    engine.dueWork.schedule({ key, store: Store, step }, dueMillis, clock, "ownWrite")
   schedule(Number.POSITIVE_INFINITY)
 })
