@@ -2,14 +2,14 @@
  * A store that holds nothing, and has nothing due, has no timer and makes no call. The rows are those of two tables that
  * must be complete: each wait and stream (`outages/table.ts`), and each feature (`compose/features.ts`).
  */
-import { Effect, Latch, Layer, Record, Schema } from "effect"
+import { Effect, Latch, Layer, Record, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, Partitions } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Collections } from "@weft/server"
 import { features, withoutSockets } from "../compose/features.ts"
 import { Stage } from "../outages/stage.ts"
-import { type Row, table } from "../outages/table.ts"
+import { numbers, type Row, table } from "../outages/table.ts"
 
 /** Long enough for a worker to rest, for its session to close, and for the last report. */
 const untilRest = Effect.sleep("3 minutes")
@@ -43,40 +43,49 @@ const awake: Record<string, string> = {
   "RangeReads.stream, of an index": isPolling
 }
 
-/** Gives a consumer its numbers 1 and 2, each followed by a rest. It must see each at once. */
-const restTwice = Effect.fnUntraced(function* (stage: Stage, row: Row, isRemote: boolean) {
-  const api = { subject: row.make("subject") }
+/** Gives consumers the numbers 1 and 2, each followed by a rest. They must see each at once. */
+const restTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string, Row>, isRemote: boolean) {
+  const api = Record.map(rows, ({ make }, name) => make(name))
+  const forRows = (run: (row: Row, name: string) => Effect.Effect<unknown, unknown, Scope.Scope> | undefined) =>
+    Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
   const other = yield* stage.healthy
   const process = yield* isRemote ? stage.client(api) : stage.local
-  const handle = isRemote ? (Collections.remote<{}>(api) as typeof api).subject : api.subject
-  if (row.prepare !== undefined) yield* other.run(row.prepare(api.subject))
+  const handles: Record<string, unknown> = isRemote ? Collections.remote<{}>(api) : api
+  yield* forRows(({ prepare }, name) => prepare && other.run(prepare(api[name])))
   const release = Latch.makeUnsafe()
-  if (row.hold !== undefined) for (const n of [1, 2, 3]) yield* other.fork(row.hold(api.subject, n, release.await))
+  for (const n of numbers) yield* forRows(({ hold }, name) => hold && other.fork(hold(api[name], n, release.await)))
   yield* Effect.sleep(500)
-  const seen: Array<number> = []
-  yield* process.fork(row.consume(handle, (n) => Effect.sync(() => seen.push(n))))
+  const seen = Record.map(rows, (): Array<number> => [])
+  yield* forRows(({ consume }, name) =>
+    process.fork(consume(handles[name], (n) => Effect.sync(() => seen[name]!.push(n))))
+  )
   yield* Effect.delay(release.open, 500)
   for (const n of [1, 2]) {
-    if (row.produce !== undefined) yield* other.run(row.produce(api.subject, n))
+    yield* forRows(({ produce }, name) => produce && other.fork(produce(api[name], n)))
     yield* Effect.sleep("2 seconds")
-    if (row.produce !== undefined) expect(seen).toEqual([1, 2].slice(0, n))
+    const fed = Record.filter(seen, (_, name) => rows[name]!.produce !== undefined)
+    expect(fed).toEqual(Record.map(fed, () => numbers.slice(0, n)))
     yield* untilRest
     expect(yield* callsDuring(stage, Effect.sleep("1 minute"))).toBe(0)
   }
 })
 
-const resting = Object.entries(Record.filter(table, (_, name) => !(name in awake)))
+const resting = Record.mapKeys(
+  Record.filter(table, (_, name) => !(name in awake)),
+  (name) => name.replaceAll(/\W+/g, "_")
+)
 
 describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
-  it.for(resting)("%s has no timer", async ([, row]) => {
+  it.for(Object.entries(resting))("%s has no timer", ([name, row]) => {
     const stage = new Stage()
-    await stage.run(Effect.andThen(restTwice(stage, row, false), expectNoTimer(stage)), "1000 days")
+    return stage.run(Effect.andThen(restTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })
 
-  // The timers of a connection notice that it is silent.
-  it.for(resting.filter(([, { isLocal }]) => !isLocal))("%s of a client", async ([, row]) => {
+  // The connection keeps the timers that notice its silence. They make a rest costly to simulate, so all rows share one.
+  it("in a client of a server", () => {
     const stage = new Stage()
-    await stage.run(restTwice(stage, row, true))
+    const served = Record.filter(resting, ({ isLocal }) => isLocal !== true)
+    return stage.run(restTwice(stage, served, true))
   })
 })
 

@@ -37,7 +37,7 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  /** How many calls have reached the faulty store. */
+  /** How many reads and commits have reached the faulty store, but for the empty ones by which a server probes it. */
   calls = 0
   readonly sim = Sim.make({ idleIterations: 1 })
   private readonly store = MemoryBackend.make()
@@ -55,7 +55,6 @@ export class Stage {
 
   private unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
     return Effect.suspend(() => {
-      if (call !== "response") this.calls++
       const fault = this.fault[call]
       if (fault === undefined) return run()
       if (typeof fault === "object") return Effect.fail(fault)
@@ -67,12 +66,17 @@ export class Stage {
     Backend,
     FarStore.remote({
       ...this.store,
-      read: (request) => this.unless("read", () => this.store.read(request)),
-      commit: (requests) =>
-        Effect.tap(
+      read: (request) => {
+        if (request.keys.length + request.ranges.length > 0) this.calls++
+        return this.unless("read", () => this.store.read(request))
+      },
+      commit: (requests) => {
+        if (requests.some(({ reads, ranges, writes }) => reads.length + ranges.length + writes.length > 0)) this.calls++
+        return Effect.tap(
           this.unless("commit", () => this.store.commit(requests)),
           this.unless("response", () => Effect.void)
-        ),
+        )
+      },
       // On most stores, the question for an outcome is a commit with the same id.
       outcome: (id) =>
         Effect.mapError(

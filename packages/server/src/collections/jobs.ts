@@ -45,7 +45,7 @@ import { beginWait } from "../client/patiently.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
 import { Name } from "../protocol/calls/sessionHeaders.ts"
-import { Gap, wire, type Wire } from "../protocol/Wire.ts"
+import { Gap, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
@@ -99,7 +99,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     timeoutMillis: Schema.UndefinedOr(Schema.Number)
   })
   return {
-    lease: rpc("wait", id, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
+    lease: rpc("wait", { id: omittable(RequestId) }, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
     end: endCall<B>((id, exit) => h.forClients.end(id, exit), result, error),
     acknowledge: acknowledgeCall<B>((id, given) => h.forClients.acknowledge(id, given), result),
     complete: rpc("write", { ...id, result }, Schema.Boolean, (p) => ifOurs(p.id, (run) => completeRun(run, p.result))),
@@ -268,6 +268,7 @@ const leaseCalls = <A, B>(
   send: Stub<JobsTable<A, B>>["send"]
 ): Omit<HandlerCalls<Taken<A>, B>, "connection" | "store"> => ({
   take: (id) => send("lease", { id }),
+  rest: Effect.suspend(() => send("lease", {})),
   end: (id, end) => send("end", { id, end }),
   acknowledge: (id, result) => send("acknowledge", { id, result })
 })

@@ -159,6 +159,11 @@ export interface LeaseCalls<A, B> {
   readonly store: string | undefined
   /** Waits for an item. `None`: the request has ended without one. */
   readonly take: (id: CallId) => Calling<Option.Option<A>>
+  /**
+   * Waits without a session until there may be an item. With it, a take that has waited long lets its session close.
+   * A tuple space lacks it, because its takers would lose their places.
+   */
+  readonly rest?: Calling<unknown> | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
   /** Whether an error of a handler fits the Schema that `end` has for it. */
@@ -194,6 +199,9 @@ const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
  */
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
   StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
+
+/** A take that has waited for so many leases rests (`LeaseCalls.rest`). */
+const leasesUntilRest = 3
 
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
@@ -239,7 +247,16 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         () => !session.mayBeOver(),
         () => patiently(calls.connection, calls.take(id))
       )
-      const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
+      let mustRest = false
+      const tired = Effect.sync(() => {
+        mustRest = true
+        return Option.none<A>()
+      })
+      const limited =
+        calls.rest === undefined
+          ? take
+          : Effect.timeoutOrElse(take, { duration: leasesUntilRest * session.leaseMillis, orElse: () => tired })
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(limited), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
@@ -250,6 +267,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
+      if (mustRest) yield* restore(patiently(calls.connection, calls.rest!))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.
@@ -335,6 +353,8 @@ const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boole
 /** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: A) => string) => {
   const take = acquireReadable(calls)
+  // A worker rests as a whole (`runWorker.ts`).
+  const takeForWorker = acquireReadable({ ...calls, rest: undefined })
   const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker: boolean) =>
     Effect.flatMap(Owner, (worker) => {
       const how = toEnd(exit, worker, calls.isTyped)
@@ -399,7 +419,7 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
   ): Effect.Effect<void, StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
-        const lease = yield* take(restore)
+        const lease = yield* takeForWorker(restore)
         const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
         // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
         // uninterruptible child fiber, so the worker still waits for it before it ends.

@@ -60,7 +60,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   /** Which dead letters: the oldest, up to this number, or those with these stamps. */
   const which = { which: omittable(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
   const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
-  const lease = (id: typeof RequestId.Type) => Effect.map(h.forClients.take(id), Option.map(Struct.get("delivery")))
+  const lease = (id: typeof RequestId.Type | undefined) =>
+    Effect.map(h.forClients.take(id), Option.map(Struct.get("delivery")))
   const between = { min: Schema.Int, max: Schema.Int }
   return {
     offer: rpc("write", { value, ...offering }, Schema.Option(Schema.Boolean), (p, server) =>
@@ -91,7 +92,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     removeDeadLetters: rpc("write", which, Schema.Int, (p) =>
       "which" in p ? h.removeDeadLetters(p.which) : h.removeDeadLetters()
     ),
-    lease: rpc("wait", { id: RequestId }, Schema.Option(delivery), (p) => lease(p.id), leasing),
+    lease: rpc("wait", { id: omittable(RequestId) }, Schema.Option(delivery), (p) => lease(p.id), leasing),
     end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
     requeue: requeueCall({ needsRight: false }),
@@ -123,6 +124,7 @@ const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTab
       connection,
       store,
       take: (id) => send("lease", { id }),
+      rest: Effect.suspend(() => send("lease", {})),
       end: (id, end) => send("end", { id, end }),
       acknowledge: (id, result) => send("acknowledge", { id, result })
     },

@@ -94,7 +94,7 @@ export interface Settings<A, B> extends TakeSettings, MaintenanceSettings<A> {
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
 export interface JobsForClients<A, B> {
   readonly take: (
-    id: RequestId
+    id: RequestId | undefined
   ) => Effect.Effect<
     Option.Option<
       Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
@@ -176,7 +176,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       keys: [limits.controls, cells.setAsideCounter],
       take: (tx, count, session) => this.#taker.take(tx, count, session),
-      awaitItem: (tx, session) => void this.#taker.find(tx, 1, session),
+      awaitItem: (tx, sid) => void this.#taker.find(tx, 1, sid),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)

@@ -61,7 +61,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
     })
     for (let round = 0; round < 5 && !self.isDead; round++) {
       const request = yield* Effect.forkChild(run(lock.withLock(hold)))
-      if (round > 0 && prng.chance(0.05)) {
+      if (round > 0 && prng.chance(0.1)) {
         yield* Effect.sleep(prng.between(1, 12))
         die("a process dies while it opens a session", true)
       } else yield* Effect.catchIf(Fiber.join(request), () => self.isDead, Effect.succeed)
@@ -86,7 +86,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
 
 it("locks are safe at the edges of a rest", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(6, 500); seed++) {
+  for (let seed = first; seed < first + scale(10, 500); seed++) {
     const played = Effect.provideService(play(new Prng(seed)), References.MinimumLogLevel, "None")
     await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(played, "1 hour")).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/rests`, { cause })

@@ -52,9 +52,9 @@ export class JobTaker<A> {
    * Returns up to `count` jobs that can start, or lets the transaction wait for one. Returns none if the transaction
    * must commit first.
    */
-  find(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<StoredJob> {
+  find(tx: TxView, count: number, sid: string): ReadonlyArray<StoredJob> {
     const { cells } = this.queue
-    const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), session.id)
+    const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), sid)
     const { moved, jobs } = this.queue.catchUp.before(tx, () => {
       const made = cells.makeDueJobsReady(tx)
       const limit = this.limits.countStartable(tx, count)
@@ -73,7 +73,7 @@ export class JobTaker<A> {
   /** Makes up to `count` jobs active, or lets the transaction wait for one. */
   take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
     const { cells } = this.queue
-    const jobs = this.find(tx, count, session)
+    const jobs = this.find(tx, count, session.id)
     if (jobs.length === 0) return [{ isPrepared: true }]
     sweepLater(tx, this.queue.base.store, cells.name)
     const late = jobs.filter(({ metadata }) => missesDeadline(metadata, tx.nowMillis()))

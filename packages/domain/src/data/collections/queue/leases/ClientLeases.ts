@@ -20,7 +20,7 @@ import * as ClientSessions from "../../../sessions/ClientSessions.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { transactWith } from "../../../../stm/Tx.ts"
-import type { ItemProvider, LeasedHandlers, LeasedItem } from "./LeasedHandlers.ts"
+import { type ItemProvider, type LeasedHandlers, type LeasedItem, restUntilItem } from "./LeasedHandlers.ts"
 
 /** What leases of clients need of their collection. */
 export interface Leasable<H extends LeasedItem, B> {
@@ -70,9 +70,12 @@ export class ClientLeases<H extends LeasedItem, B> {
   /**
    * Waits for an item, and takes it. If the client sends the request again, it gets the same item. Returns `None` if
    * the request or the session has ended, or if the item no longer belongs to the request.
+   *
+   * A client that rests passes no `id`, and needs no session. It gets `None` as soon as there may be an item.
    */
-  take(id: ClientRequests.RequestId): Effect.Effect<Option.Option<H>, StoreError, any> {
+  take(id: ClientRequests.RequestId | undefined): Effect.Effect<Option.Option<H>, StoreError, any> {
     const { handlers, provider, referenceOf } = this.of
+    if (id === undefined) return Effect.as(restUntilItem(provider), Option.none())
     const taken = Effect.flatMap(ClientSessions.current(provider.base.store), (session) =>
       provider.base.operation("lease", (tx) => {
         tx.prefetch([session.existsKey, ...(provider.keys ?? [])], [ClientRequests.rangeOf(session, id)])

@@ -63,8 +63,8 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly keys?: ReadonlyArray<Key>
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
-  /** Waits (`retry`) as long as `take` would, but takes nothing. The session has ended. */
-  readonly awaitItem: (tx: TxView, session: Sessions.Session) => void
+  /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
+  readonly awaitItem: (tx: TxView, sid: string) => void
   /**
    * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
    * allotted items what `take` does for the items that it reads.
@@ -105,6 +105,16 @@ type TakeAnswer<H> = H | Unreadable | Prepared | SessionEnded
 
 const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
 
+/** Waits without a session until there may be an item. Meanwhile, this process still takes over from dead ones. */
+export const restUntilItem = (
+  { awaitItem, base }: Pick<ItemProvider<any>, "awaitItem" | "base">,
+  sid = ""
+): Effect.Effect<void, StoreError, any> =>
+  Effect.raceFirst(
+    base.operation("process.rest", (tx) => awaitItem(tx, sid)),
+    onCall(base.store)
+  )
+
 /** Takes items under the session of this process, one for each caller. */
 const sourceOf = <H extends LeasedItem>({
   awaitItem,
@@ -122,8 +132,7 @@ const sourceOf = <H extends LeasedItem>({
   const restIfEnded = (answers: ReadonlyArray<TakeAnswer<H>>) => {
     const [first] = answers
     if (first === undefined || !("ended" in first)) return Effect.succeed(answers)
-    const anyItem = base.operation("process.rest", (tx) => awaitItem(tx, first.ended))
-    return Effect.as(Effect.raceFirst(anyItem, onCall(base.store)), answers)
+    return Effect.as(restUntilItem({ awaitItem, base }, first.ended.id), answers)
   }
   return {
     take: (wanted, reportCount) =>
