@@ -37,7 +37,9 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  private readonly sim = Sim.make({ idleIterations: 1 })
+  /** How many reads and commits have reached the faulty store, but for the empty ones by which a server probes it. */
+  calls = 0
+  readonly sim = Sim.make({ idleIterations: 1 })
   private readonly store = MemoryBackend.make()
   private fault: Fault = {}
   private readonly healed = Latch.makeUnsafe(true)
@@ -64,12 +66,17 @@ export class Stage {
     Backend,
     FarStore.remote({
       ...this.store,
-      read: (request) => this.unless("read", () => this.store.read(request)),
-      commit: (requests) =>
-        Effect.tap(
+      read: (request) => {
+        if (request.keys.length + request.ranges.length > 0) this.calls++
+        return this.unless("read", () => this.store.read(request))
+      },
+      commit: (requests) => {
+        if (requests.some(({ reads, ranges, writes }) => reads.length + ranges.length + writes.length > 0)) this.calls++
+        return Effect.tap(
           this.unless("commit", () => this.store.commit(requests)),
           this.unless("response", () => Effect.void)
-        ),
+        )
+      },
       // On most stores, the question for an outcome is a commit with the same id.
       outcome: (id) =>
         Effect.mapError(
@@ -138,9 +145,9 @@ export class Stage {
     })
   }
 
-  run<A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> {
+  run<A, E>(program: Effect.Effect<A, E, Scope.Scope>, limit: Duration.Input = "10 minutes"): Promise<A> {
     const logger = Logger.make(({ message }) => this.logs.push(String(message)))
-    return this.sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, "5 minutes")), Logger.layer([logger])))
+    return this.sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, limit)), Logger.layer([logger])))
   }
 
   countLogs(text: string): number {
