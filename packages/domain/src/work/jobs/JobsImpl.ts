@@ -94,7 +94,7 @@ export interface Settings<A, B> extends TakeSettings, MaintenanceSettings<A> {
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
 export interface JobsForClients<A, B> {
   readonly take: (
-    id: RequestId
+    id: RequestId | undefined
   ) => Effect.Effect<
     Option.Option<
       Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
@@ -176,7 +176,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       keys: [limits.controls, cells.setAsideCounter],
       take: (tx, count, session) => this.#taker.take(tx, count, session),
-      awaitItem: (tx, session) => void this.#taker.find(tx, 1, session),
+      awaitItem: (tx, sid) => void this.#taker.find(tx, 1, sid),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
@@ -235,7 +235,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
       rest: (isNew) => Effect.asVoid(this.#maintenance.rest.untilWork(isNew)),
       schedule: Effect.suspend(() => {
-        const { begin, loops, stop } = this.#maintenance.scheduler()
+        const { begin, loops, stop } = this.#maintenance.scheduler(true)
         return Effect.ensuring(
           Effect.andThen(begin, Effect.raceAllFirst(loops.map((loop) => Effect.forever(loop)))),
           stop
@@ -472,7 +472,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       options,
       leaseMillis: Effect.map(Sessions.current(this.#base.store), ({ leaseMillis }) => leaseMillis),
       rest: this.#maintenance.rest,
-      scheduler: (taker) => this.#maintenance.scheduler(taker),
+      scheduler: (isNew, taker) => this.#maintenance.scheduler(isNew, taker),
       start: (concurrency, running, context) => {
         const dispatcher = new Dispatcher<A, B>(
           {

@@ -1,0 +1,119 @@
+/**
+ * A store that holds nothing, and has nothing due, has no timer and makes no call. The rows are those of two tables that
+ * must be complete: each wait and stream (`outages/table.ts`), and each feature (`compose/features.ts`).
+ */
+import { Effect, Latch, Layer, Record, Schema, type Scope } from "effect"
+import { describe, expect, it } from "vitest"
+import { DJobs, Partitions } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Collections } from "@weft/server"
+import { features, withoutSockets } from "../compose/features.ts"
+import { Stage } from "../outages/stage.ts"
+import { numbers, type Row, table } from "../outages/table.ts"
+
+/** Long enough for a worker to rest, for its session to close, and for the last report. */
+const untilRest = Effect.sleep("3 minutes")
+
+/** Messages, finished jobs and the like are due when they expire. No timer may be left after that. */
+const expectNoTimer = Effect.fnUntraced(function* ({ sim }: Stage) {
+  // A short period would make the long sleep below take for ever, so this looks for one first.
+  const { timersSet } = sim
+  yield* Effect.sleep("1 minute")
+  expect(sim.timersSet - timersSet).toBe(1)
+  yield* Effect.sleep("100 days")
+  // The time limit of the stage is a timer, too.
+  expect(sim.timers).toBe(1)
+})
+
+const callsDuring = (stage: Stage, wait: Effect.Effect<void>) =>
+  Effect.suspend(() => {
+    const before = stage.calls
+    return Effect.map(wait, () => stage.calls - before)
+  })
+
+const keepsItsPlace = "It keeps its place among the waiters, which the session holds."
+const isPolling = "The row itself reads again and again."
+
+/** The rows that don't rest, with the reason. */
+const awake: Record<string, string> = {
+  "TupleSpace.take": keepsItsPlace,
+  "TupleSpace.takeLeased": keepsItsPlace,
+  "Barrier.await": keepsItsPlace,
+  "RangeReads.stream, of a map": isPolling,
+  "RangeReads.stream, of an index": isPolling
+}
+
+/** Gives consumers the numbers 1 and 2, each followed by a rest. They must see each at once. */
+const restTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string, Row>, isRemote: boolean) {
+  const api = Record.map(rows, ({ make }, name) => make(name))
+  const forRows = (run: (row: Row, name: string) => Effect.Effect<unknown, unknown, Scope.Scope> | undefined) =>
+    Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
+  const other = yield* stage.healthy
+  const process = yield* isRemote ? stage.client(api) : stage.local
+  const handles: Record<string, unknown> = isRemote ? Collections.remote<{}>(api) : api
+  yield* forRows(({ prepare }, name) => prepare && other.run(prepare(api[name])))
+  const release = Latch.makeUnsafe()
+  for (const n of numbers) yield* forRows(({ hold }, name) => hold && other.fork(hold(api[name], n, release.await)))
+  yield* Effect.sleep(500)
+  const seen = Record.map(rows, (): Array<number> => [])
+  yield* forRows(({ consume }, name) =>
+    process.fork(consume(handles[name], (n) => Effect.sync(() => seen[name]!.push(n))))
+  )
+  yield* Effect.delay(release.open, 500)
+  for (const n of [1, 2]) {
+    yield* forRows(({ produce }, name) => produce && other.fork(produce(api[name], n)))
+    yield* Effect.sleep("2 seconds")
+    const fed = Record.filter(seen, (_, name) => rows[name]!.produce !== undefined)
+    expect(fed).toEqual(Record.map(fed, () => numbers.slice(0, n)))
+    yield* untilRest
+    expect(yield* callsDuring(stage, Effect.sleep("1 minute"))).toBe(0)
+  }
+})
+
+const resting = Record.mapKeys(
+  Record.filter(table, (_, name) => !(name in awake)),
+  (name) => name.replaceAll(/\W+/g, "_")
+)
+
+describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
+  it.for(Object.entries(resting))("%s has no timer", ([name, row]) => {
+    const stage = new Stage()
+    return stage.run(Effect.andThen(restTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
+  })
+
+  // The connection keeps the timers that notice its silence. They make a rest costly to simulate, so all rows share one.
+  it("in a client of a server", () => {
+    const stage = new Stage()
+    const served = Record.filter(resting, ({ isLocal }) => isLocal !== true)
+    return stage.run(restTwice(stage, served, true))
+  })
+})
+
+it("an application that has used each feature makes no call, and has no timer once nothing is due", () => {
+  const stage = new Stage()
+  const application = Effect.gen(function* () {
+    const context = yield* Layer.build(withoutSockets)
+    // "Collections" needs a socket. The rows of a client above stand for it.
+    for (const { before = Effect.void, call } of features.filter(({ name }) => name !== "Collections"))
+      yield* Effect.provideContext(Effect.andThen(before, call), context)
+    yield* untilRest
+    expect(yield* callsDuring(stage, Effect.sleep("10 minutes"))).toBe(0)
+    yield* expectNoTimer(stage)
+  })
+  return stage.run(
+    Effect.flatMap(stage.local, ({ run }) => run(application)),
+    "1000 days"
+  )
+})
+
+it("the workers of partitions have no timer", () => {
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => MemoryBackend.layer() }) {}
+  const mails = DJobs.make("mails", { value: Schema.Int })
+  const stage = new Stage()
+  const program = Effect.gen(function* () {
+    yield* Effect.forkScoped(Shards.worker(mails, () => Effect.void))
+    yield* untilRest
+    yield* expectNoTimer(stage)
+  })
+  return stage.run(Effect.provide(program, Shards.layer), "1000 days")
+})
