@@ -6,9 +6,6 @@
  * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
  * anybody else gets its locks.
  *
- * All that a client holds belongs to a request, until the client releases that request's id. A session that has had no
- * request for a lease closes, so an idle client sends no renewals.
- *
  * The session closes once it has had no request for a lease. The next use opens another one.
  */
 import * as Clock from "effect/Clock"
@@ -22,7 +19,6 @@ import { type Grace, inMillis, Lease, Renewals, SessionEnd, SessionLost } from "
 import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/calls/sessionHeaders.ts"
-import type { CallId } from "../protocol/calls/callId.ts"
 import { background, type Fork } from "./background.ts"
 import { CallIds, RandomNames } from "./calls/CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
@@ -50,29 +46,6 @@ export interface Connection {
 }
 
 const isRetryable = (error: unknown): boolean => StoreError.is(error) && error.isRetryable
-
-/** The ids of a session's requests. Each pins the session until it is released. */
-class RequestIds extends CallIds {
-  private readonly pin: () => () => void
-  private readonly unpins = new Map<CallId, () => void>()
-
-  constructor(randomName: () => string, pin: () => () => void) {
-    super(randomName)
-    this.pin = pin
-  }
-
-  override next(): CallId {
-    const id = super.next()
-    this.unpins.set(id, this.pin())
-    return id
-  }
-
-  override release(id: CallId): void {
-    super.release(id)
-    this.unpins.get(id)?.()
-    this.unpins.delete(id)
-  }
-}
 
 export class ClientSession extends SessionEnd {
   readonly connection: Connection
@@ -102,7 +75,7 @@ export class ClientSession extends SessionEnd {
     // has two random halves, and the second is long enough by itself.
     super(randomName() + randomName())
     this.connection = connection
-    this.requests = new RequestIds(randomName, this.pin)
+    this.requests = new CallIds(randomName)
     this.name = { store, session: this.id }
   }
 
@@ -125,11 +98,10 @@ export class ClientSession extends SessionEnd {
       this.#endByStore()
       return this.lost
     })
-    const guarded = Effect.raceFirst(
+    return Effect.raceFirst(
       Effect.tap(calls, () => this.opened),
       Effect.andThen(this.opened, this.lost)
     )
-    return Effect.acquireUseRelease(Effect.sync(this.pin), () => guarded, Effect.sync)
   }
 
   /**
@@ -163,19 +135,12 @@ export class ClientSession extends SessionEnd {
   /** Opens the session, renews it until it ends, and closes it when the work under it has ended. */
   live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
     const renewals = Effect.flatMap(lease, this.#openAndRenew)
-    const ended = Effect.catch(Effect.raceAllFirst([renewals, this.lost, this.#stopWhenUnused]), (error) =>
+    const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
       Effect.sync(() => this.abandon(StoreError.is(error) ? error : unavailable(error.message)))
     )
     const idle = Effect.suspend(() => Effect.timeoutOption(this.idle, this.leaseMillis))
     return Effect.andThen(Effect.andThen(ended, idle), this.close)
   }
-
-  readonly #stopWhenUnused: Effect.Effect<void, StoreError> = Effect.gen({ self: this }, function* () {
-    yield* this.opened
-    do yield* this.untilUnused(this.leaseMillis)
-    while (this.isInUse())
-    this.stop(unavailable("it has held nothing for a lease"))
-  })
 
   /** Ends the session in this client. Callers that still wait for it to open fail with `error`. */
   abandon(error: StoreError): void {
@@ -298,7 +263,6 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
   const session = (store = defaultStore): Effect.Effect<ClientSession> =>
     Effect.withFiber((fiber) => {
       const known = sessions.get(store)
-      known?.noteUse()
       known?.noteUse()
       if (known?.isLost() === false) return Effect.succeed(known)
       const next = new ClientSession(connection, store)

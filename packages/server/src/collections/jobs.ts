@@ -324,7 +324,12 @@ const workersOf = <A, B>(
       label,
       options,
       ...ofConnection(connection),
-      leaseMillis: Effect.flatMap(connection, (remote) => Effect.map(remote.session(store), (it) => it.leaseMillis)),
+      leaseMillis: Effect.gen(function* () {
+        const session = yield* (yield* connection).session(store)
+        // The server tells the lease. If the session can't be opened, the takes report that.
+        yield* Effect.ignore(session.opened)
+        return session.leaseMillis
+      }),
       // Only the server knows the queue's duties. If it has one, the next rest ends at once.
       rest: { untilWork: (isNew) => Effect.as(send("rest", { isNew }), "job"), hasWork: Effect.succeed(false) },
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),

@@ -55,54 +55,56 @@ const allDone = Effect.gen(function* () {
   return (yield* ledger.size) === nodes.length * jobsPerNode && active + dead + delayed + waiting === 0
 })
 
-const scenario = (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, rests = false) => async () => {
-  let running = new Set<string>()
-  let succeeded = new Set<string>()
-  const twice: Array<string> = []
-  const handler = Effect.fnUntraced(function* (value: string, run: DJobs.Run<unknown>) {
-    const id = value.trim()
-    if (running.has(id) || succeeded.has(id)) twice.push(id)
-    running.add(id)
-    yield* Effect.gen(function* () {
-      yield* pause(200)
-      const choice = yield* Random.nextIntBetween(0, 8)
-      if (choice === 0) return yield* Effect.fail("no")
-      if (choice === 1) yield* run.progress("half")
-      if (id.endsWith("1")) yield* Tx.transact(Effect.andThen(note(id, "booked"), run.complete()))
-      succeeded.add(id)
-    }).pipe(Effect.ensuring(Effect.sync(() => running.delete(id))))
-  })
-  // Workers come and go, two in each process.
-  const work = (concurrency: number) =>
-    Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(rests ? 60_000 : 5_000)))
-  await SimCluster.search({
-    ...options,
-    runs,
-    maxMillis: 600_000,
-    node: (name) =>
-      Effect.raceAllFirst([
-        Effect.andThen(
-          produce(name, rests),
-          Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
-        ),
-        work(1),
-        work(3)
-      ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined)),
-    check: Effect.gen(function* () {
-      for (const node of nodes) {
-        for (let i = 0; i < jobsPerNode; i++) {
-          const id = `${node}.${i}`
-          const notes = Option.getOrThrow(yield* ledger.get(id))
-          if (id.endsWith("1")) expect(notes, id).toEqual(["booked"])
-          else if (!notes.includes("removed")) expect(succeeded, id).toContain(id)
-        }
-      }
-      if (!mayLoseLeases) expect(twice).toEqual([])
-      running = new Set()
-      succeeded = new Set()
+const scenario =
+  (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, rests = false) =>
+  async () => {
+    let running = new Set<string>()
+    let succeeded = new Set<string>()
+    const twice: Array<string> = []
+    const handler = Effect.fnUntraced(function* (value: string, run: DJobs.Run<unknown>) {
+      const id = value.trim()
+      if (running.has(id) || succeeded.has(id)) twice.push(id)
+      running.add(id)
+      yield* Effect.gen(function* () {
+        yield* pause(200)
+        const choice = yield* Random.nextIntBetween(0, 8)
+        if (choice === 0) return yield* Effect.fail("no")
+        if (choice === 1) yield* run.progress("half")
+        if (id.endsWith("1")) yield* Tx.transact(Effect.andThen(note(id, "booked"), run.complete()))
+        succeeded.add(id)
+      }).pipe(Effect.ensuring(Effect.sync(() => running.delete(id))))
     })
-  })
-}
+    // Workers come and go, two in each process.
+    const work = (concurrency: number) =>
+      Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(rests ? 60_000 : 5_000)))
+    await SimCluster.search({
+      ...options,
+      runs,
+      maxMillis: 600_000,
+      node: (name) =>
+        Effect.raceAllFirst([
+          Effect.andThen(
+            produce(name, rests),
+            Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
+          ),
+          work(1),
+          work(3)
+        ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined)),
+      check: Effect.gen(function* () {
+        for (const node of nodes) {
+          for (let i = 0; i < jobsPerNode; i++) {
+            const id = `${node}.${i}`
+            const notes = Option.getOrThrow(yield* ledger.get(id))
+            if (id.endsWith("1")) expect(notes, id).toEqual(["booked"])
+            else if (!notes.includes("removed")) expect(succeeded, id).toContain(id)
+          }
+        }
+        if (!mayLoseLeases) expect(twice).toEqual([])
+        running = new Set()
+        succeeded = new Set()
+      })
+    })
+  }
 
 it(
   "with lost and late messages, no job stays taken or runs twice",

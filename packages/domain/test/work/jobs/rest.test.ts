@@ -36,7 +36,12 @@ const makeWorld = Effect.fnUntraced(function* () {
       ...far,
       read: (request) => Effect.andThen(count("reads"), far.read(request)),
       commit: (requests) => Effect.andThen(count("commits"), far.commit(requests)),
-      changes: (request) => far.changes(request).pipe(Stream.chunks, Stream.tap(() => oneWay), Stream.flattenIterable)
+      changes: (request) =>
+        far.changes(request).pipe(
+          Stream.chunks,
+          Stream.tap(() => oneWay),
+          Stream.flattenIterable
+        )
     }
     return Effect.map(FarStore.openProcess(backend, { reportMillis: 0 }), ({ run }) => ({ run, state }))
   })
@@ -72,7 +77,10 @@ type World = Effect.Success<ReturnType<typeof makeWorld>>
 const test = (name: string, body: (world: World) => Effect.fn.Return<void, unknown, Scope.Scope>) =>
   it(name, () =>
     Effect.flatMap(makeWorld(), (world) =>
-      Effect.ensuring(Effect.gen(() => body(world)), world.isOver.open)
+      Effect.ensuring(
+        Effect.gen(() => body(world)),
+        world.isOver.open
+      )
     ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) => new Sim({ seed: 1, taskMillis: 0.001 }).run(self))
   )
 
@@ -95,7 +103,9 @@ describe("a resting worker makes no call", () => {
   test("after jobs, beside other workers", function* ({ callsIn, note, run, start, starts }) {
     yield* start(mails.worker(note))
     yield* start(mails.worker(note, { concurrency: 4 }))
-    yield* start(mails.batchWorker((jobs) => Effect.forEach(jobs, (job) => note(job.value)), { size: 2, concurrency: 2 }))
+    yield* start(
+      mails.batchWorker((jobs) => Effect.forEach(jobs, (job) => note(job.value)), { size: 2, concurrency: 2 })
+    )
     yield* run(mails.addMany([..."abcdefghi"].map((value) => ({ value }))))
     yield* untilRest
     expect([starts.size, yield* callsIn(anHour)]).toEqual([9, none])
@@ -140,7 +150,8 @@ describe("a resting worker makes no call", () => {
   test("until a delayed job is due, which starts as promptly as in a shift", function* (world) {
     const { callsIn, millisUntil, note, run, start, starts } = world
     yield* start(mails.worker(note))
-    const inShift = (yield* millisUntil("soon", Effect.all([mails.add("a"), mails.add("soon", { delay: 5_000 })]), 6_000)) - 5_000
+    const inShift =
+      (yield* millisUntil("soon", Effect.all([mails.add("a"), mails.add("soon", { delay: 5_000 })]), 6_000)) - 5_000
     const due = (yield* Clock.currentTimeMillis) + 2 * hour
     yield* run(mails.add("late", { at: new Date(due) }))
     yield* untilRest
@@ -162,7 +173,10 @@ describe("the cost of a rest", () => {
     test(`three workers with a job each ${seconds} s commit at most 1.2 times as often as without rests`, function* (world) {
       const { callsIn, note, run, start, starts } = world
       yield* Effect.replicateEffect(start(mails.worker(note)), 3)
-      const add = Effect.delay(Effect.suspend(() => run(mails.add(`${starts.size}`))), seconds * second)
+      const add = Effect.delay(
+        Effect.suspend(() => run(mails.add(`${starts.size}`))),
+        seconds * second
+      )
       yield* add
       const { commits } = yield* callsIn(Effect.replicateEffect(add, 6))
       // Without rests, each worker has a heartbeat every 2.5 seconds, and a job costs four commits.
@@ -242,7 +256,8 @@ describe("a worker does not rest", () => {
 })
 
 describe("a resting worker", () => {
-  const cancelled = (jobs: typeof mails, id: string) => Effect.andThen(jobs.add(id, { id, delay: day }), jobs.cancel(id))
+  const cancelled = (jobs: typeof mails, id: string) =>
+    Effect.andThen(jobs.add(id, { id, delay: day }), jobs.cancel(id))
 
   test("takes over the job of a process that has died", function* ({ note, open, run, start, starts }) {
     const dying = yield* open
@@ -289,7 +304,10 @@ describe("a resting worker", () => {
     expect(yield* (yield* open).run(lapses)).toEqual([])
   })
 
-  const kill = Effect.andThen(mails.add("dead", { maxAttempts: 1 }), Effect.ignore(mails.process(() => Effect.fail("no"))))
+  const kill = Effect.andThen(
+    mails.add("dead", { maxAttempts: 1 }),
+    Effect.ignore(mails.process(() => Effect.fail("no")))
+  )
 
   test("runs `onDead` for a death in a process without that option", function* ({ note, open, run, start, starts }) {
     const other = yield* open

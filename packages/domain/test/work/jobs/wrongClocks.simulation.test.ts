@@ -297,7 +297,14 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const jobs = makeJobs()
       const at = new Date((yield* trueMillis) + 2 * hour + minute)
       const starts = yield* work(world, [process], jobs)
-      yield* whileAhead(process.run(jobs.addMany([{ value: 1, at }, { value: 2, delay: "2 minutes" }])))
+      yield* whileAhead(
+        process.run(
+          jobs.addMany([
+            { value: 1, at },
+            { value: 2, delay: "2 minutes" }
+          ])
+        )
+      )
       yield* Effect.sleep(3 * minute)
       expect(starts).toEqual([179])
     }))

@@ -134,10 +134,11 @@ export const loggingItsEnd = <A, E, R, R2 = never>(
 
 /** Waits until the worker has had no job for `quietLeases`, and has stopped taking jobs. */
 const untilQuiet = Effect.fnUntraced(function* (steps: WorkerSteps, running: Running, stopIfIdle: () => boolean) {
+  const leaseMillis = yield* steps.leaseMillis
   let { ended } = running
   const isQuiet = () => running.size === 0 && running.ended === ended
   for (let leases = 0; ;) {
-    yield* Effect.sleep(yield* steps.leaseMillis)
+    yield* Effect.sleep(leaseMillis)
     leases = isQuiet() ? leases + 1 : 0
     // A job may start while the store is asked.
     if (leases >= quietLeases && !(yield* steps.rest.hasWork) && isQuiet() && stopIfIdle()) return

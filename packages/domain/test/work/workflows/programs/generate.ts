@@ -216,7 +216,11 @@ const withRest = (random: Prng, programs: Programs, scenario: Scenario): Scenari
   const millis = random.between(30_000, 100_000)
   const edge = random.pick([random.between(30_000, 85_000), millis - 1_000, millis, millis])
   const kind = random.pick(["kill", "kill", "outage", "stop"] as const)
-  const incident = { ...incidentOf(random, kind, scenario.program), commits: 4, delay: edge + random.between(-200, 200) }
+  const incident = {
+    ...incidentOf(random, kind, scenario.program),
+    commits: 4,
+    delay: edge + random.between(-200, 200)
+  }
   const program = programs.afterPause(millis, scenario.program)
   return { ...scenario, program, incidents: [...scenario.incidents, incident] }
 }
