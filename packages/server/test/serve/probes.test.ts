@@ -23,7 +23,11 @@ const simulate = (
   let timers = 0
   const clock: Clock.Clock = {
     ...sim.clock,
-    sleep: (duration) => Effect.suspend(() => (timers++, sim.clock.sleep(duration)))
+    sleep: (duration) =>
+      Effect.andThen(
+        Effect.sync(() => timers++),
+        sim.clock.sleep(duration)
+      )
   }
   const timersIn = (millis: number) =>
     Effect.suspend(() => {

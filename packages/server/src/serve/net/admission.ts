@@ -27,8 +27,8 @@ import { Intake, intakes, readingWithPermits } from "../limits/Intake.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
 import { ConnectionPermits } from "./ConnectionPermits.ts"
 import { Upgraded } from "./Upgraded.ts"
+import type { ClientsWatch } from "./ClientsWatch.ts"
 import { WebSocketStream } from "./webSockets.ts"
-import type { StoreWatch } from "../store/storeWatch.ts"
 
 type Identified = Effect.Effect<Caller, StoreError.Reason>
 
@@ -59,7 +59,7 @@ export interface Options {
   readonly contextOf: (caller: Caller) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
-  readonly watch: StoreWatch | undefined
+  readonly watch: ClientsWatch | undefined
   /** See `keepAlive`. */
   readonly withKeepAlive: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }

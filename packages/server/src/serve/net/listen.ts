@@ -27,7 +27,7 @@ import {
   unauthenticatedOf
 } from "./connectionLimits.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
-import type { StoreWatch } from "../store/storeWatch.ts"
+import type { ClientsWatch } from "./ClientsWatch.ts"
 import { keepAlive } from "./keepAlive.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { acceptWebSockets, PendingUpgrade, type WebSocketOptions } from "./webSockets.ts"
@@ -58,7 +58,7 @@ interface Options extends ListenOptions, LoginOptions, MemoryLimits {
   readonly rawStore?: boolean | undefined
   readonly webSockets?: WebSocketOptions | undefined
   /** The watch of the server's store, if it has one. */
-  readonly watch?: StoreWatch | undefined
+  readonly watch?: ClientsWatch | undefined
   /** Needed with a `login`. */
   readonly watchSocket?: WatchSocket | undefined
 }
