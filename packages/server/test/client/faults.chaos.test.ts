@@ -147,6 +147,8 @@ describe.for(clients)("$name", ({ name, open }) => {
         const { commits, first, reads } = yield* twoServers
         const patient = yield* open([first])
         const hasty = yield* open([first], { timeout: "1 second" })
+        // A typed client connects in the background.
+        for (const { handles, use } of [patient, hasty]) yield* use(handles.total.get)
         reads.closeUnsafe()
         commits.closeUnsafe()
         yield* Effect.sleep("2 seconds")
