@@ -94,7 +94,7 @@ export interface Settings<A, B> extends TakeSettings, MaintenanceSettings<A> {
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
 export interface JobsForClients<A, B> {
   readonly take: (
-    id: RequestId
+    id: RequestId | undefined
   ) => Effect.Effect<
     Option.Option<
       Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
@@ -125,6 +125,8 @@ export interface JobsForClients<A, B> {
    * Does the work of the scheduler, such as making due jobs ready (`Maintenance.ts`), on behalf of a client's worker.
    */
   readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Waits until the queue has work, for a client's worker that rests (`Rest.ts`). */
+  readonly rest: (isNew: boolean) => Effect.Effect<void, StoreError, any>
   /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
   readonly declare: (
     set: string,
@@ -174,11 +176,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       keys: [limits.controls, cells.setAsideCounter],
       take: (tx, count, session) => this.#taker.take(tx, count, session),
+      awaitItem: (tx, sid) => void this.#taker.find(tx, 1, sid),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    const relay = new Relay(this.catchUp.inbox)
-    this.#maintenance = new Maintenance(base, cells, relay, this.#taker.setAside, settings)
+    const relay = new Relay(this.catchUp.inbox, () => this.catchUp.isEnabled)
+    this.#maintenance = new Maintenance(base, cells, limits, relay, this.#taker.setAside, settings)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -230,8 +233,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           () => Effect.succeedNone
         ),
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
+      rest: (isNew) => Effect.asVoid(this.#maintenance.rest.untilWork(isNew)),
       schedule: Effect.suspend(() => {
-        const { begin, loops, stop } = this.#maintenance.scheduler()
+        const { begin, loops, stop } = this.#maintenance.scheduler(true)
         return Effect.ensuring(
           Effect.andThen(begin, Effect.raceAllFirst(loops.map((loop) => Effect.forever(loop)))),
           stop
@@ -466,7 +470,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       outages: Effect.map(storeIn(this.#base.store), ({ engine }) => engine.outages),
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
-      scheduler: (taker) => this.#maintenance.scheduler(taker),
+      leaseMillis: Effect.map(Sessions.current(this.#base.store), ({ leaseMillis }) => leaseMillis),
+      rest: this.#maintenance.rest,
+      scheduler: (isNew, taker) => this.#maintenance.scheduler(isNew, taker),
       start: (concurrency, running, context) => {
         const dispatcher = new Dispatcher<A, B>(
           {
@@ -488,7 +494,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           running,
           context
         )
-        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher }
+        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher, stopIfIdle: dispatcher.stopIfIdle }
       }
     })
 
