@@ -5,7 +5,7 @@ export const others: Record<string, string> = {
   "It goes through an operation that has a row.": `
     Job.start Login.as Login.disconnect PartitionsClass.all PartitionsClass.merge PartitionsClass.send
     ServerFunction.completeJob ServerFunction.withRun Worker.start extension.inSmallSteps extension.outsideLocks
-    Tenants.names extension.releaseInBackground`,
+    Tenants.names Tenants.wake extension.releaseInBackground`,
   "Its subject is the border of a transaction. See the tests in besideEffect and withSql.": `
     PostgresTx.drizzle PostgresTx.kysely PostgresTx.pg PostgresTx.prisma PostgresTx.transact PostgresTx.transactOn
     Tx.outside Tx.resolver`,

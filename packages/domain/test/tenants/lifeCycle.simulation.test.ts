@@ -104,7 +104,7 @@ class World {
   }
 
   readonly remove = () => {
-    if (this.alive.size < 3) return Effect.void
+    if (this.alive.size < 2) return Effect.void
     const open = [...this.alive].filter((name) => this.processes.some(({ seen }) => seen.open.has(name)))
     const name = this.prng.pick(open.length > 0 ? open : [...this.alive])
     this.alive.delete(name)
@@ -133,7 +133,7 @@ class World {
     return Effect.andThen(process.kill, this.start(index))
   }
 
-  readonly pause = () => {
+  readonly pause = (index = this.prng.below(3)) => {
     const [process, millis] = [
       this.prng.pick(this.processes),
       this.prng.pick([5_000, 2 * leaseMillis, 3 * leaseMillis])
@@ -155,7 +155,7 @@ class World {
   readonly step = Effect.gen({ self: this }, function* () {
     const { create, kill, outage, pause, remove, use } = this
     const useAndOutage = () => Effect.andThen(use(), Effect.delay(Effect.suspend(outage), 100))
-    const pauseAndRemove = () => Effect.andThen(pause(), remove)
+    const pauseAndRemove = () => Effect.andThen(pause(this.prng.pick([0, 2])), remove)
     yield* this.prng.pick([
       create,
       use,
@@ -171,7 +171,7 @@ class World {
       pauseAndRemove,
       useAndOutage
     ])()
-    yield* Effect.sleep(this.prng.pick([1, 10, 1_000, 30_000]))
+    yield* Effect.sleep(this.prng.pick([1, 1_000, 30_000, 200_000]))
   })
 }
 
