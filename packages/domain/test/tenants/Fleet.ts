@@ -1,5 +1,5 @@
 /** Processes that share a directory and its tenants, in simulated time. A process can be paused, cut off or killed. */
-import { Clock, Context, type Duration, Effect, Exit, Latch, Layer, Logger, Scope, Stream } from "effect"
+import { Clock, type Context, type Duration, Effect, Exit, Latch, Layer, Logger, Scope, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -14,7 +14,7 @@ export const wakeUps = new WakeUps("Tenants", Shared)
 export const directory = "the directory"
 
 export interface ProcessOptions {
-  readonly layer?: (name: string) => Layer.Layer<any, any, Store>
+  readonly layer?: (name: string) => Layer.Layer<never, unknown, Store>
   readonly maxWoken?: number
   readonly idleTimeToLive?: Duration.Input
 }
@@ -96,5 +96,5 @@ export const simulate = (test: (fleet: Fleet) => Effect.Effect<unknown, unknown,
   const fleet = new Fleet()
   const logger = Logger.make(({ message }) => void fleet.logs.push(String(message)))
   const program = test(fleet).pipe(Effect.scoped, withoutReports, Effect.provide(Logger.layer([logger])))
-  return new Sim({ seed, idleIterations: 1 }).run(program)
+  return new Sim({ seed, idleIterations: 1 }).run(Effect.asVoid(program))
 }

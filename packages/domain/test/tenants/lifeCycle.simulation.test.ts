@@ -134,10 +134,7 @@ class World {
   }
 
   readonly pause = (index = this.prng.below(3)) => {
-    const [process, millis] = [
-      this.prng.pick(this.processes),
-      this.prng.pick([5_000, 2 * leaseMillis, 3 * leaseMillis])
-    ]
+    const [process, millis] = [this.processes[index]!, this.prng.pick([5_000, 2 * leaseMillis, 3 * leaseMillis])]
     if (this.paused.has(process)) return Effect.void
     this.paused.add(process)
     situations.note(

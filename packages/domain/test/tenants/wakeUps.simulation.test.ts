@@ -22,7 +22,7 @@ const forDays: typeof simulate = (test) =>
 const withWorker = Effect.fnUntraced(function* (
   fleet: Fleet,
   options: { maxWoken?: number; idleTimeToLive?: Duration.Input } = {},
-  queue = jobs
+  queue: DJobs.DJobs<number> = jobs
 ) {
   const [start, done] = [yield* seconds, [] as Array<[string, number]>]
   const note = (name: string) => Effect.map(seconds, (now) => void done.push([name, Math.floor(now - start)]))
@@ -57,9 +57,10 @@ describe("a closed tenant wakes", () => {
         const onDead = () => Effect.suspend(() => (events.push("dead") < 9 ? Effect.fail("down") : Effect.void))
         const retry = Schedule.max([Schedule.spaced("10 minutes"), Schedule.recurs(1)])
         const failing = DJobs.make("failing", { value: Schema.String, retry, onDead })
-        const worker = failing.worker(
-          (event) => (events.push(event), event === "try" ? Effect.fail("no") : Effect.void)
-        )
+        const worker = failing.worker((event) => {
+          events.push(event)
+          return event === "try" ? Effect.fail("no") : Effect.void
+        })
         const { create, use } = yield* fleet.start({ layer: () => running(worker) })
         yield* create("a")
         yield* use("a", failing.add("try"))
