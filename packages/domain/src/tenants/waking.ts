@@ -52,28 +52,19 @@ const announce = Effect.fnUntraced(function* <D>(wakeUps: WakeUps<D>, name: stri
 })
 
 /**
- * Builds a tenant's Layer by `build`, and looks after its wake-up until the scope closes. The Layer closes first, so
- * the last look sees the jobs that its workers have requeued.
+ * Looks after the wake-up of an open tenant until the scope closes. Call it before you build the tenant's Layer. That
+ * then closes first, and the last look sees the jobs that its workers have requeued.
  */
-export const withWakeUp = Effect.fnUntraced(function* <D, A, E, R>(
+export const keepWakeUp = Effect.fnUntraced(function* <D>(
   wakeUps: WakeUps<D>,
-  { hasWorkers, name, store }: { readonly name: string; readonly store: StoreShape; readonly hasWorkers: boolean },
-  build: Effect.Effect<A, E, R>
+  { hasWorkers, name, store }: { readonly name: string; readonly store: StoreShape; readonly hasWorkers: boolean }
 ) {
   const inTenant = Effect.provideService(Store, store)
   const look = Effect.map(inTenant(Tx.transact(nextWork)), ([first]) => first?.inMillis ?? Infinity)
   const lastLook = store.engine.grace.waitUnlessDown(Effect.orElseSucceed(look, () => undefined))
   const next = Effect.flatMap(lastLook, (inMillis = unknownMillis) => timeOf(wakeUps, inMillis))
-  // A wake-up that fails to open its tenant has a backoff. A new wake-up would cut that short.
-  let isOpen = false
-  yield* wakeUps.whileOpen(
-    name,
-    Effect.suspend(() => (isOpen ? next : Effect.succeed(Infinity)))
-  )
-  const built = yield* build
-  isOpen = true
+  yield* wakeUps.whileOpen(name, next)
   if (!hasWorkers) yield* Effect.forkScoped(inTenant(despiteErrors(Store, "Wake-ups", announce(wakeUps, name))))
-  return built
 })
 
 const warnOfNoWorker = ({ queue }: Work) =>

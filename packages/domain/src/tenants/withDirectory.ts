@@ -11,7 +11,7 @@ import { FailedOpenings } from "./FailedOpenings.ts"
 import { awaitRefusal } from "./marker.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import type { TenantStores } from "./TenantStores.ts"
-import { takeWakeUps, withWakeUp } from "./waking.ts"
+import { keepWakeUp, takeWakeUps } from "./waking.ts"
 
 const defaultMaxWoken = 20
 
@@ -37,8 +37,8 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
       // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
       const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
       yield* Effect.forkIn(Effect.andThen(awaitRefusal(store, tenant), forget), scope)
-      const build = buildLayer(options.layer, name, store, scope)
-      return yield* Scope.provide(withWakeUp(wakeUps, { hasWorkers, name, store }, build), scope)
+      yield* Scope.provide(keepWakeUp(wakeUps, { hasWorkers, name, store }), scope)
+      return yield* buildLayer(options.layer, name, store, scope)
     })
     return yield* failures.attempt(name, opening)
   })

@@ -248,11 +248,14 @@ describe("woken tenants", () => {
         let isBroken = true
         const check = Layer.effectDiscard(Effect.suspend(() => (isBroken ? Effect.fail("broken") : Effect.void)))
         const layer = () => Layer.provide(running(jobs.worker(() => Effect.void)), check)
-        const [{ seen }, web] = [yield* fleet.start({ layer }), yield* fleet.start()]
+        const [{ seen, use }, web] = [yield* fleet.start({ layer }), yield* fleet.start()]
         yield* web.create("a")
         yield* web.use("a", jobs.add(0))
         yield* Effect.sleep("1 hour")
-        expect(seen.openings.length).toBeLessThan(20)
+        expect(seen.openings.splice(0).length).toBeLessThan(20)
+        // A caller's try does not start the backoff anew.
+        yield* Effect.andThen(Effect.flip(use("a", Effect.void)), Effect.sleep("2 minutes"))
+        expect(seen.openings.length).toBeLessThan(3)
         isBroken = false
         yield* Effect.sleep("15 minutes")
         expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
