@@ -18,16 +18,24 @@ import { Backend } from "@weft/domain/Backend"
 import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { endsWaits, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { ClientsWatch } from "../net/ClientsWatch.ts"
 import { Probe } from "./Probe.ts"
 
-export interface StoreWatch extends ClientsWatch {
+export interface StoreWatch {
   /** Whether the store is late with a response. Clients should prefer another server then. */
   readonly isLate: () => boolean
   /** Returns the error for new calls if the store has not answered for `silenceMillis`, and otherwise `undefined`. */
   readonly lost: () => StoreError | undefined
   /** Wraps a store so that its calls fail at once while `lost` returns an error. */
   readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
+  /** Counts a client. Returns the function to call when it has left. */
+  readonly addClient: () => () => void
+  /**
+   * Waits for the first probe after a rest, but at most `checkMillis`. So the handshake of a client that was added can
+   * tell it whether the store is late.
+   */
+  readonly untilCurrent: Effect.Effect<void>
+  /** Registers a listener, which is called at least when the store becomes late. */
+  readonly onLate: (listener: () => void) => void
   /** Waits until the server has a client. */
   readonly untilInUse: Effect.Effect<void>
 }
