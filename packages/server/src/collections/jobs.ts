@@ -45,7 +45,7 @@ import { beginWait } from "../client/patiently.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
 import { Name } from "../protocol/calls/sessionHeaders.ts"
-import { Gap, wire, type Wire } from "../protocol/Wire.ts"
+import { Gap, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
@@ -99,7 +99,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     timeoutMillis: Schema.UndefinedOr(Schema.Number)
   })
   return {
-    lease: rpc("wait", id, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
+    lease: rpc("wait", { id: omittable(RequestId) }, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
     end: endCall<B>((id, exit) => h.forClients.end(id, exit), result, error),
     acknowledge: acknowledgeCall<B>((id, given) => h.forClients.acknowledge(id, given), result),
     complete: rpc("write", { ...id, result }, Schema.Boolean, (p) => ifOurs(p.id, (run) => completeRun(run, p.result))),
@@ -133,8 +133,10 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
       (p) => h.forClients.cancellations(p.seen),
       leasing
     ),
-    /** Makes delayed jobs ready and adds those of schedules, for as long as a worker runs. */
-    schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing)
+    /** Makes delayed jobs ready and adds those of schedules, for as long as a worker is awake. */
+    schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing),
+    /** Waits until the queue has work for a worker that rests. It needs no session. */
+    rest: rpc("wait", { isNew: Schema.Boolean }, Schema.Void, (p) => h.forClients.rest(p.isNew), leasing)
   }
 }
 
@@ -266,6 +268,7 @@ const leaseCalls = <A, B>(
   send: Stub<JobsTable<A, B>>["send"]
 ): Omit<HandlerCalls<Taken<A>, B>, "connection" | "store"> => ({
   take: (id) => send("lease", { id }),
+  rest: Effect.suspend(() => send("lease", {})),
   end: (id, end) => send("end", { id, end }),
   acknowledge: (id, result) => send("acknowledge", { id, result })
 })
@@ -321,12 +324,21 @@ const workersOf = <A, B>(
       label,
       options,
       ...ofConnection(connection),
+      leaseMillis: Effect.gen(function* () {
+        const session = yield* (yield* connection).session(store)
+        // The server tells the lease. If the session can't be opened, the takes report that.
+        yield* Effect.ignore(session.opened)
+        return session.leaseMillis
+      }),
+      // Only the server knows the queue's duties. If it has one, the next rest ends at once.
+      rest: { untilWork: (isNew) => Effect.as(send("rest", { isNew }), "job"), hasWork: Effect.succeed(false) },
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>
           handleNext((lease) => cancels.run(runOf(lease), withRun(handler, lease)), running)
         ),
-        stop: Effect.void
+        stop: Effect.void,
+        stopIfIdle: () => true
       })
     })
   return {
