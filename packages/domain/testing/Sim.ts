@@ -87,6 +87,16 @@ export class Sim implements Scheduler.Scheduler {
     this.clock = this.makeClock()
   }
 
+  /** The number of timers that were ever set. */
+  get timersSet(): number {
+    return this.sleepCount
+  }
+
+  /** The number of timers that are waiting now. */
+  get timers(): number {
+    return this.sleepers.length
+  }
+
   /** Provides the scheduler, the clock and randomness to a program and to all fibers that it forks. */
   provide<A, E, R>(program: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return program.pipe(

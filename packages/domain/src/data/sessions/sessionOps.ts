@@ -7,9 +7,10 @@ import { epochOf } from "../../core/commits/Version.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as TokenRules from "../../core/locks/TokenRules.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
-import { retry, type TxView } from "../../stm/kernel/TxView.ts"
-import { prefetchActions, runAction } from "./cleanup.ts"
+import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
+import { isEmptyAction, prefetchActions, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -18,6 +19,12 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
   tx.set(Cells.existsKey(sid), Cells.existsValue(leaseMillis, name))
   tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0, atMillis))
 }
+
+const anySessionOf = (tx: TxView) => ({ ...Cells.rangeOf(Cells.prefixes.exists, restrictedTo(tx)), limit: 1 })
+
+/** Fetches in one round trip what `tokenOrigin` and `refuseDuringRestore` read. */
+export const prefetchOpening = (tx: TxView): void =>
+  tx.prefetch([TokenRules.originKey, restoreMarker], [anySessionOf(tx)])
 
 /**
  * Returns the *origin* of the fencing tokens for a session that is about to open. Tokens are counted from that origin,
@@ -30,8 +37,8 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
   const user = restrictedTo(tx)
-  const anySession = { ...Cells.rangeOf(Cells.prefixes.exists, user), limit: 1 }
-  tx.prefetch([TokenRules.originKey], [anySession])
+  const anySession = anySessionOf(tx)
+  prefetchOpening(tx)
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
   const version = tx.version
@@ -71,6 +78,24 @@ export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean =
   if (isOpen && hasActions && isPlanned)
     tx.set(Cells.plannedEndKey(sid), Cells.cleanupValue({ kind: "remove", keys: [] }))
   return hasActions
+}
+
+/** Cleanup actions that `closeIfEmpty` reads at once. The first of them usually shows that a session holds something. */
+const actionsPerRead = 16
+
+/** Ends a session and removes its cleanup actions, unless one of them holds something. Returns whether it did. */
+export const closeIfEmpty = (tx: TxView, sid: string): boolean => {
+  const prefix = Cells.cleanupPrefix(sid)
+  const actions: Array<Item> = []
+  for (let start = prefix; ; start = successor(actions.at(-1)!.key)) {
+    const page = tx.range({ start, end: prefixEnd(prefix), limit: actionsPerRead })
+    if (!page.every(({ key, value }) => isEmptyAction(tx, key, value))) return false
+    actions.push(...page)
+    if (page.length < actionsPerRead) break
+  }
+  close(tx, sid)
+  for (const { key, value } of actions) runAction(tx, key, value, 1)
+  return true
 }
 
 /** Ends a session. Returns false if its heartbeat has changed since `seenHeartbeat`, or if it has ended already. */
