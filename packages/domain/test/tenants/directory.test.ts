@@ -5,11 +5,12 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
 import { fence } from "../../src/core/MoveCells.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import { Backend, Backup, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { Backend, Backup, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/run/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import {
   classOn,
+  keysIn,
   noSuchTenant,
   openElsewhere,
   Shared,
@@ -237,6 +238,20 @@ describe("remove", () => {
         wrapped(store, (call, kind) => (kind === "raiseEpoch" ? Effect.andThen(second, call) : call))
       )
       yield* Slow.remove("a")
+    }))
+
+  test("keeps out the reports that a process still has to write", (backend) =>
+    Effect.gen(function* () {
+      const options = { directory: Shared, backend, store: { reportMillis: 1000 } }
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      const work = Tx.transactWith({ label: "work" })(tickets.set("a", "a"))
+      yield* Tenants.create("a")
+      yield* Effect.gen(function* () {
+        yield* Effect.andThen(work, Effect.sleep("5 seconds"))
+        expect((yield* keysIn(backend("a"))).join()).toContain("report")
+        yield* Effect.all([work, Tenants.remove("a"), Effect.sleep("5 seconds")])
+      }).pipe(Effect.provide(Layer.provide(Tenants.get("a"), Tenants.layer)))
+      expect(yield* keysIn(backend("a"))).toEqual([])
     }))
 
   test("says that data may remain if it fails in the middle", () =>
