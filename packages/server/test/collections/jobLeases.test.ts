@@ -46,6 +46,8 @@ it("a client keeps its session while each call takes most of a lease, and loses 
     const log = new OutageLog({ label: "the server", probe: Effect.void, fork: Effect.runFork })
     const grace = new Grace({ graceMillis: 5_000, clock: yield* Effect.clockWith(Effect.succeed), log })
     const session = yield* (yield* makeSessions({ call, grace, retry: Schedule.spaced(100) })).session()
+    // Without a request, the session would close.
+    session.requests.next()
     yield* session.run(Effect.sleep("2 minutes"))
     callMillis = 60_000
     const since = sim.elapsedMillis

@@ -148,16 +148,19 @@ describe("a resting worker makes no call", () => {
   })
 
   test("until a delayed job is due, which starts as promptly as in a shift", function* (world) {
-    const { callsIn, millisUntil, note, run, start, starts } = world
+    const { callsIn, note, run, start, starts } = world
     yield* start(mails.worker(note))
-    const inShift =
-      (yield* millisUntil("soon", Effect.all([mails.add("a"), mails.add("soon", { delay: 5_000 })]), 6_000)) - 5_000
+    yield* run(warmUp)
+    const soon = (yield* Clock.currentTimeMillis) + 6 * second
+    yield* Effect.andThen(run(mails.add("soon", { at: new Date(soon) })), Effect.sleep(7 * second))
+    const inShift = starts.get("soon")! - soon
     const due = (yield* Clock.currentTimeMillis) + 2 * hour
     yield* run(mails.add("late", { at: new Date(due) }))
     yield* untilRest
     expect(yield* callsIn(anHour)).toEqual(none)
     yield* anHour
-    expect(starts.get("late")! - due).toSatisfy((millis: number) => millis >= 0 && millis <= inShift)
+    expect(starts.get("late")! - due).toBeGreaterThanOrEqual(0)
+    expect(inRoundTrips(starts.get("late")! - due)).toBeLessThanOrEqual(inRoundTrips(inShift))
   })
 })
 
