@@ -279,6 +279,21 @@ const ofConnection = (connection: OwnConnection) => ({
   isClosing: Effect.match(connection, { onFailure: () => false, onSuccess: ({ outages }) => outages.owner.isClosed() })
 })
 
+/** What a worker needs to rest. */
+const restOf = <A, B>({ connection, send, store }: Pick<Stub<JobsTable<A, B>>, "connection" | "send" | "store">) => ({
+  leaseMillis: Effect.gen(function* () {
+    const session = yield* (yield* connection).session(store)
+    // The server tells the lease. If the session can't be opened, the takes report that.
+    yield* Effect.ignore(session.opened)
+    return session.leaseMillis
+  }),
+  rest: {
+    untilWork: (isNew: boolean) => Effect.as(send("rest", { isNew }), "job" as const),
+    // Only the server knows the queue's duties. If it has one, the next rest ends at once.
+    hasWork: Effect.succeed(false)
+  }
+})
+
 const workersOf = <A, B>(
   { connection, name, send, store }: Stub<JobsTable<A, B>>,
   { checkpoint = Dropped, error }: CollectionSchemas
@@ -324,14 +339,7 @@ const workersOf = <A, B>(
       label,
       options,
       ...ofConnection(connection),
-      leaseMillis: Effect.gen(function* () {
-        const session = yield* (yield* connection).session(store)
-        // The server tells the lease. If the session can't be opened, the takes report that.
-        yield* Effect.ignore(session.opened)
-        return session.leaseMillis
-      }),
-      // Only the server knows the queue's duties. If it has one, the next rest ends at once.
-      rest: { untilWork: (isNew) => Effect.as(send("rest", { isNew }), "job"), hasWork: Effect.succeed(false) },
+      ...restOf<A, B>({ connection, send, store }),
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>
