@@ -21,7 +21,6 @@ import type { Value } from "../../../core/values/Value.ts"
 import { futureTimesOf } from "../../../data/expiry/FutureTimes.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { type Engine, engineIn } from "../../../stm/engine/Engine.ts"
-import { asAttempt } from "../../../stm/kernel/Attempt.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobMetadata } from "../stored/JobValue.ts"
@@ -100,10 +99,10 @@ export class ClockRepair {
   }
 
   /** Whether `step` has work. A worker that rests calls this instead of `notice`. */
-  isNeeded(tx: TxView, seen: Seen): boolean {
+  isNeeded(tx: TxView, clock: Clock.Clock, seen: Seen): boolean {
     const engine = engineIn(tx)
     const isHoldWrong = hasWrongHold(seen, tx.nowMillis())
-    this.notice(engine, asAttempt(tx).transaction.clock(), seen)
+    this.notice(engine, clock, seen)
     return isHoldWrong || this.findingsOf(engine).pass !== undefined
   }
 

@@ -8,6 +8,7 @@
  * The first job starts four round trips after its `add` began: one until the worker hears of it, two to open a session,
  * and one for the take. For that, the worker believes the report of the change, and does not read the queue again.
  */
+import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Collection } from "../../../data/collections/base/Collection.ts"
@@ -58,10 +59,10 @@ export class Rest {
 
   /** Whether a rest would end at once. */
   get hasWork(): Effect.Effect<boolean, StoreError, any> {
-    const { base, cells, limits } = this.queue
-    return base.operation("rest", (tx) => {
+    const { cells, limits } = this.queue
+    return this.operation((tx, clock) => {
       this.prefetch(tx)
-      if (this.nextDuty(tx) <= tx.nowMillis()) return true
+      if (this.nextDuty(tx, clock) <= tx.nowMillis()) return true
       return tx.range(firstOf(cells.lists.waiting)).length > 0 && limits.countStartable(tx, 1) > 0
     })
   }
@@ -80,12 +81,12 @@ export class Rest {
   private wait(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
     const { base, cells, kept, limits } = this.queue
     let hasHeardOfJob = false
-    const look = base.operation("rest", (tx): Wake | undefined => {
+    const look = this.operation((tx, clock): Wake | undefined => {
       if (hasHeardOfJob) return "job"
       this.prefetch(tx, isNew ? [cells.scheduler, retentionKey(cells.name)] : [])
       // The options of the newest worker rule. So it takes the role of a scheduler, or else stores its retention.
       if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
-      const dutyMillis = this.nextDuty(tx)
+      const dutyMillis = this.nextDuty(tx, clock)
       if (dutyMillis <= tx.nowMillis()) return "duty"
       const hasJob = tx.range(firstOf(cells.lists.waiting)).length > 0
       const mayStart = limits.countStartable(tx, 1) > 0
@@ -109,6 +110,10 @@ export class Rest {
     return Effect.flatMap(look, (wake) => (wake === undefined ? this.wait(false) : Effect.succeed(wake)))
   }
 
+  private operation<A>(run: (tx: TxView, clock: Clock.Clock) => A): Effect.Effect<A, StoreError, any> {
+    return Effect.clockWith((clock) => this.queue.base.operation("rest", (tx) => run(tx, clock)))
+  }
+
   private prefetch(tx: TxView, keys: ReadonlyArray<Key> = []): void {
     const { cells, keepCounts, kept, limits, relay } = this.queue
     const counters = [cells.setAsideCounter, ...keepCounts.map(([state]) => cells.counterKey(state))]
@@ -124,12 +129,12 @@ export class Rest {
   }
 
   /** Returns the time at which the queue needs ticks again. */
-  private nextDuty(tx: TxView): number {
+  private nextDuty(tx: TxView, clock: Clock.Clock): number {
     const { cells, keepCounts, kept, limits, onDead, relay, repair } = this.queue
     const firstIn = (list: Key) => tx.range(firstOf(list))[0]
     const firstDelayed = firstIn(cells.lists.delayed)
     const isDueNow =
-      repair.isNeeded(tx, { firstDelayed, controls: tx.get(limits.controls) }) ||
+      repair.isNeeded(tx, clock, { firstDelayed, controls: tx.get(limits.controls) }) ||
       tx.counter(cells.setAsideCounter) !== 0 ||
       relay.lookRanges.some((range) => tx.range(range).length > 0) ||
       keepCounts.some(([state, max]) => tx.counter(cells.counterKey(state)) > max)
