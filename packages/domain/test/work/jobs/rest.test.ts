@@ -104,7 +104,10 @@ describe("a resting worker makes no call", () => {
     yield* start(mails.worker(note))
     yield* start(mails.worker(note, { concurrency: 4 }))
     yield* start(
-      mails.batchWorker((jobs) => Effect.forEach(jobs, (job) => note(job.value)), { size: 2, concurrency: 2 })
+      mails.batchWorker((jobs) => Effect.forEach(jobs, (job) => Effect.exit(note(job.value))), {
+        size: 2,
+        concurrency: 2
+      })
     )
     yield* run(mails.addMany([..."abcdefghi"].map((value) => ({ value }))))
     yield* untilRest
