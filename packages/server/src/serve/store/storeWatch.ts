@@ -34,10 +34,10 @@ export interface StoreWatch {
    * tell it whether the store is late.
    */
   readonly untilCurrent: Effect.Effect<void>
+  /** Registers a listener, which is called at least when the store becomes late. */
+  readonly onLate: (listener: () => void) => void
   /** Waits until the server has a client. */
   readonly untilInUse: Effect.Effect<void>
-  /** Registers a listener, which is called at least when `isLate` becomes true. */
-  readonly onLate: (listener: () => void) => void
 }
 
 /**
