@@ -31,7 +31,10 @@ const makeWorld = () => {
     const state = { calls: 0, isDead: false, losesClose: false }
     /** `isClosing` opens when a commit that ends a session is on its way. It arrives once `mayClose` is open. */
     const [isClosing, mayClose] = [Latch.makeUnsafe(), Latch.makeUnsafe(true)]
-    const there = Effect.suspend(() => (state.calls++, state.isDead ? unavailable("Dead.") : Effect.sleep(1)))
+    const there = Effect.suspend(() => {
+      state.calls++
+      return state.isDead ? unavailable("Dead.") : Effect.sleep(1)
+    })
     const commit: typeof server.commit = Effect.fnUntraced(function* (requests) {
       if (requests.some(endsSession)) yield* Effect.andThen(isClosing.open, mayClose.await)
       const replies = yield* server.commit(requests)
