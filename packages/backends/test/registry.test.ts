@@ -5,6 +5,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Backends from "../src/Backends.ts"
 import { builtIn, Registry, type Plugin } from "../src/BackendRegistry.ts"
 import * as InprocBackend from "../src/InprocBackend.ts"
+import { decodeAddress } from "../src/Settings.ts"
 import type { StoreError } from "@weft/domain/StoreError"
 
 const nameOf = <E>(layer: Layer.Layer<Backend, E>) =>
@@ -41,6 +42,33 @@ describe("Backends", () => {
       }
     })
   )
+
+  it.effect.each([
+    "postgres://host/shop?pgbouncer=true",
+    "postgres://host/shop?listenUrl=postgres://direct/shop",
+    "postgres://host/shop?password=secret",
+    "redis://host?keyPrefix=shop",
+    "ceph://monitor/pool?namespace=shop",
+    "raft://a=host:7000?id=a&path=node",
+    "weft://host?timeout=5s",
+    "file:shop.weft?journal=wal"
+  ])("refuses a setting after a second question mark: %s", (address) =>
+    Effect.gen(function* () {
+      const message = yield* refusal(Backends.layer(`${address}?namespace=acme`))
+      assert.match(message, /^InvalidInput: .*has a second \? before a setting/)
+      assert.notInclude(message, "secret")
+    })
+  )
+
+  it.effect.each([
+    "postgres://ada:why?not@host/shop?sslmode=require&namespace=a",
+    "postgres://ada:a%3Fb=c@host/shop?namespace=a",
+    "postgres://host/shop?password=why?not&namespace=a",
+    "postgres://host/shop?password=a%3Fb=c",
+    "postgres://host/shop?options=-c%20search_path=shop%20-c%20jit=off&namespace=a",
+    "postgres://host/shop?listenUrl=postgres://direct/shop%3Fsslmode=require",
+    "file:why?not.weft?journal=wal"
+  ])("takes other question marks and equal signs: %s", (address) => decodeAddress(address, Schema.Unknown, {}))
 
   it.effect("lists every built-in store", () =>
     Effect.sync(() =>

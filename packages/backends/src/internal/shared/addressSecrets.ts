@@ -51,6 +51,12 @@ export const withoutPassword = (address: string): string => {
 
 const howToEncode = "In a password, a token or a setting, write @ as %40, ? as %3F and & as %26"
 
+/**
+ * Whether the value of a parameter contains `?name=`. That comes from appending `?namespace=a` to an address that has
+ * parameters already. The setting would be lost, and so all such addresses could lead to one store.
+ */
+const hasSecondQuery = (address: string): boolean => /\?.*=.*\?[\w.-]+=/s.test(address)
+
 /** Checks the settings that were read from an address. Fails with a message that has no part of a secret. */
 export const decodeAddress = <A>(
   address: string,
@@ -59,6 +65,10 @@ export const decodeAddress = <A>(
 ): Effect.Effect<A, string> => {
   if (!address.startsWith("file:") && isAmbiguous(address))
     return Effect.fail(`It is unclear where the password of the address ends. ${howToEncode}`)
+  if (hasSecondQuery(address))
+    return Effect.fail(
+      "The address has a second ? before a setting. Write & there. If the ? is part of a value, write it as %3F"
+    )
   const decode = (onExcessProperty: "error" | "ignore") =>
     Effect.mapError(Schema.decodeUnknownEffect(schema, { onExcessProperty })(settings), ({ message }) => message)
   const secret = secretSetting.exec(address)
