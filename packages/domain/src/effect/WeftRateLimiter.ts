@@ -11,7 +11,8 @@
  * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests
  * read the state of their key and write it back, so they conflict with each other.
  *
- * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails. `Tx.explain` takes none.
+ * Inside a transaction, a call takes its tokens once, however often Weft runs the body. They remain taken if the
+ * transaction fails. `Tx.explain` takes none.
  */
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -33,6 +34,7 @@ import { isExplained, withoutCommit } from "../stm/run/ownCommits.ts"
 import * as Tx from "../stm/Tx.ts"
 import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
+import { TakenTokens } from "./internal/TakenTokens.ts"
 
 export interface Options {
   /** Prefix of the collections that have the states. Default `effect/rate-limits`. */
@@ -112,6 +114,7 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
     RateLimiter.RateLimiterStore,
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
+      const taken = new TakenTokens()
       // Tokens are taken outside the caller's transaction. If that fails, what it has done outside the store remains
       // done, so its tokens must remain taken.
       const ownContext = memoize((context: Context.Context<never>) =>
@@ -123,24 +126,27 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
        */
       const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
         Effect.withFiber((fiber) => {
-          const taken = isExplained(fiber) ? withoutCommit(joining(), Store) : self
-          return refuseInWorkflow(fiber) ?? Effect.mapError(Effect.updateContext(taken, ownContext), limiterError)
+          const chosen = isExplained(fiber) ? withoutCommit(joining(), Store) : self
+          return refuseInWorkflow(fiber) ?? Effect.mapError(Effect.updateContext(chosen, ownContext), limiterError)
         })
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, refillMillis: Duration.toMillis(refillRate) }
-          return Effect.flatMapEager(shortKey(key), (short) =>
+          const take = Effect.flatMapEager(shortKey(key), (short) =>
             run(windows.take(short, request), () => windows.takeByReading(short, request))
           )
+          return taken.once(["window", key, request], take, ([count]) => limit !== undefined && count > limit)
         },
         tokenBucket: ({ allowOverflow, key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, allowOverflow, refillMillis: Duration.toMillis(refillRate) }
-          return run(updateState(buckets, key, (before, now) => Rules.takeFromBucket(before, now, request)))
+          const take = run(updateState(buckets, key, (before, now) => Rules.takeFromBucket(before, now, request)))
+          return taken.once(["bucket", key, request], take, ([left]) => !allowOverflow && left < 0)
         },
         adaptiveConsume: ({ fallbackWindow, key, tokens }) => {
           const request = { tokens, fallbackMillis: Duration.toMillis(fallbackWindow) }
+          const take = run(updateState(learned, key, (before, now) => Rules.delayRequest(before, now, request)))
           return Effect.map(
-            run(updateState(learned, key, (before, now) => Rules.delayRequest(before, now, request))),
+            taken.once(["adaptive", key, request], take, ({ phase }) => phase === "inactive" || phase === "cooldown"),
             ({ delayMillis, epoch, phase }) => ({ delay: Duration.millis(delayMillis), epoch, phase })
           )
         },

@@ -1,0 +1,55 @@
+/**
+ * Lets a transaction keep its tokens of a rate limit when Weft runs its body again, for `WeftRateLimiter.ts`. Tokens are
+ * taken beside the transaction, so each run would otherwise take more.
+ *
+ * Each take belongs to the attempt or branch that has asked for it. Once Weft has dropped that run, an equal request of
+ * the same transaction inherits the take. So two equal requests in one run still cost two tokens.
+ */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type { Attempt } from "../../stm/kernel/Attempt.ts"
+import type { RunningTransaction } from "../../stm/kernel/RunningTransaction.ts"
+import { attemptOf } from "../../stm/run/currentAttempt.ts"
+
+interface Take {
+  readonly request: string
+  readonly fiber: Fiber.Fiber<unknown, unknown>
+  owner: Attempt
+}
+
+/** Whether the attempt is over, or the branch runs again. A branch that has returned or failed keeps its takes. */
+const isDropped = ({ active, ending, parent }: Attempt): boolean =>
+  parent === undefined ? !active : (!active && ending !== undefined) || isDropped(parent)
+
+export class TakenTokens {
+  private readonly takes = new WeakMap<RunningTransaction, Set<Take>>()
+
+  /**
+   * Runs `take`, unless an earlier run of the caller's transaction has made the same request. A failure or a refusal has
+   * taken nothing, so the next run asks again.
+   */
+  once<A, E>(request: unknown, take: Effect.Effect<A, E>, isRefusal: (answer: A) => boolean): Effect.Effect<A, E> {
+    return Effect.withFiber((caller) => {
+      const owner = attemptOf(caller)
+      // A fiber that has outlived its transaction would inherit its own take again and again.
+      if (owner === undefined || isDropped(owner)) return take
+      const takes = this.takes.get(owner.transaction) ?? new Set()
+      this.takes.set(owner.transaction, takes)
+      const id = JSON.stringify(request)
+      for (const earlier of takes) {
+        if (earlier.request !== id || !isDropped(earlier.owner)) continue
+        earlier.owner = owner
+        // The cast is right, because equal requests have the same type of answer.
+        return Fiber.join(earlier.fiber as Fiber.Fiber<A, E>)
+      }
+      // The end of an attempt may interrupt the caller after the store has taken the tokens. Another fiber keeps the answer.
+      const fiber = Effect.runForkWith(caller.context)(take)
+      const taken = { request: id, fiber, owner }
+      takes.add(taken)
+      fiber.addObserver((exit) => {
+        if (exit._tag === "Failure" || isRefusal(exit.value)) takes.delete(taken)
+      })
+      return Fiber.join(fiber)
+    })
+  }
+}
