@@ -13,7 +13,7 @@ import { type StoreKey, storeIn } from "../stm/engine/StoreKey.ts"
 
 const states = ["creating", "ready", "removing", "removed"] as const
 
-const Entry = Schema.Struct({
+export const Entry = Schema.Struct({
   state: Schema.Literals(states),
   /** Random. It tells this tenant from one of the same name in another directory, such as that of a staging system. */
   token: Schema.String

@@ -70,7 +70,8 @@ export class TenantStores<E, R, D> {
     })
   }
 
-  private use<A, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, StoreError, R2>) {
+  /** Opens a store for `run`, whatever it contains. */
+  use<A, E2, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, E2, R2>) {
     return Effect.scopedWith((scope) => Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), run))
   }
 

@@ -15,7 +15,7 @@ import { Store } from "@weft/domain"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
 import { checkAddress, onStore, refuse, showStoreError, target } from "../common.ts"
 import { optional, reveal, toggle } from "../flags.ts"
-import { module, onPartitions } from "../partitions.ts"
+import { module, onModule } from "../manyStores.ts"
 import { type Catalog, readCatalog } from "./catalog.ts"
 import { copy, save } from "./copy.ts"
 import { attempt, type Database, defaultMegabytes, open } from "./duckdb.ts"
@@ -124,7 +124,7 @@ export const query = Command.make(
             options,
             Store.use((store) => copyFrom([store]))
           )
-        return yield* onPartitions(module.value, options, (all) =>
+        return yield* onModule(module.value, options, (all) =>
           Effect.scoped(Effect.flatMap(all.openAll(), copyFrom))
         )
       }).pipe(Effect.provideService(ReadCacheBytes, cacheBytes))

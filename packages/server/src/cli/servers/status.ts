@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Runtime from "effect/Runtime"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { Backend } from "@weft/domain/Backend"
@@ -14,6 +15,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import { diskProblems } from "../../admin/disk.ts"
 import { awaitWorkers } from "../../admin/lostWorkers.ts"
+import { unfinished, whileClosed } from "../../admin/problems/tenants.ts"
 import * as Processes from "../../admin/processes.ts"
 import { ofTheStore, statusOf } from "../../admin/status.ts"
 import { administrator } from "../../admin/Viewer.ts"
@@ -39,7 +41,7 @@ import {
 } from "../common.ts"
 import { json, limit, printPage } from "../flags.ts"
 import { printLine } from "../output.ts"
-import { module, onPartitions, type Partitions } from "../partitions.ts"
+import { module, onModule, type Partitions, type Tenants } from "../manyStores.ts"
 import { progress } from "../progress.ts"
 
 /**
@@ -113,9 +115,9 @@ export class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems"
   override readonly [Runtime.errorReported] = false
 }
 
-/** What is wrong with a store. A problem of one partition among many has that partition's index. */
+/** What is wrong with a store. A problem of one store among many has the index of its partition, or the name of its tenant. */
 interface Found {
-  readonly found: ReadonlyArray<Problem & { readonly partition?: number }>
+  readonly found: ReadonlyArray<Problem & { readonly partition?: number; readonly tenant?: string }>
   readonly isEmpty: boolean
 }
 
@@ -157,19 +159,44 @@ const ofPartitions = Effect.fnUntraced(function* (all: Partitions) {
   return { found: results.flatMap(({ found }) => found), isEmpty: results.every(({ isEmpty }) => isEmpty) }
 }, Effect.scoped)
 
+/** Checks the directory's store, which has the wake-ups, and each tenant. */
+const ofTenants = Effect.fnUntraced(function* (all: Tenants) {
+  const { entries, store, wakeUps } = all.directory
+  const listed = yield* Stream.runCollect(entries.stream())
+  const count = yield* progress("tenants checked", listed.length)
+  const ofReady = Effect.fnUntraced(function* (tenant: string) {
+    const { found } = yield* Effect.provide(findProblems([]), all.layer(tenant))
+    const inMillis = found.length === 0 ? undefined : yield* wakeUps.closedFor(tenant)
+    return inMillis === undefined ? found : found.map((problem) => whileClosed(problem, inMillis))
+  })
+  const check = ([tenant, { state }]: (typeof listed)[number]) =>
+    (state === "ready" ? ofReady(tenant) : Effect.succeed(unfinished(state))).pipe(
+      Effect.catch((error) => Effect.succeed([ofTheStore(error.message)])),
+      Effect.map((found) => found.map((problem) => ({ tenant, ...problem }))),
+      Effect.tap(count(1))
+    )
+  const shared = yield* Effect.provideServiceEffect(findProblems([]), Store, store)
+  const results = yield* Effect.forEach(listed, check, { concurrency: 16 })
+  return { found: [...shared.found, ...results.flat()], isEmpty: shared.isEmpty }
+}, Effect.scoped)
+
+const placeOf = ({ partition, tenant }: Found["found"][number]): string => {
+  if (tenant !== undefined) return `tenant ${JSON.stringify(tenant)}: `
+  return partition === undefined ? "" : `partition ${partition}: `
+}
+
 export const problems = Command.make(
   "problems",
   { ...target, module },
   Effect.fnUntraced(function* ({ json, module, ...options }) {
     const { found, isEmpty }: Found = Option.isSome(module)
-      ? yield* onPartitions(module.value, options, ofPartitions)
+      ? yield* onModule(module.value, options, ofPartitions, (all, withDirectory) => withDirectory(ofTenants(all)))
       : yield* ofOneStore(options)
     if (isEmpty) yield* Console.error(`The store has no collections. ${checkAddress}`)
     else if (found.length === 0) yield* Console.error("Nothing is wrong.")
     // A table would cut the lines to the terminal, and a long cause would hide what has failed.
     for (const problem of found) {
-      const place = problem.partition === undefined ? "" : `partition ${problem.partition}: `
-      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${place}${problemLine(problem)}`)
+      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${placeOf(problem)}${problemLine(problem)}`)
     }
     if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
   }, showStoreError)

@@ -1,4 +1,4 @@
-/** The commands `weft backup` and `weft restore`. They copy a store into a file, or all partitions into a directory, and back. */
+/** The commands `weft backup` and `weft restore`. They copy a store into a file, or all partitions or tenants into a directory, and back. */
 import { dirname, join } from "node:path"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
@@ -15,15 +15,19 @@ import * as Backup from "@weft/domain/Backup"
 import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { TenantBackups } from "@weft/domain/internal"
 import { hasCode } from "@weft/domain/internal/errors"
 import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "../common.ts"
 import { duration, optional, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
-import { module, onPartitions } from "../partitions.ts"
+import { module, onModule, type Tenants } from "../manyStores.ts"
 import { progress } from "../progress.ts"
 import { settingsOf } from "./file.ts"
 
 type FileSettings = NonNullable<ReturnType<typeof fileOf>>
+
+/** In a backup of all tenants, `file` is the name within its directory. */
+type Summary = Backup.Summary & { readonly file?: string; readonly tenant?: string | undefined }
 
 const units = { backup: "bytes copied", verify: "bytes verified", clear: "bytes written", write: "bytes written" }
 
@@ -41,11 +45,11 @@ const showProgress = Effect.fnUntraced(function* (totalBytes?: number) {
   }
 })
 
-/** Prints a row for each file. `path` is the one file, or the directory of a backup of all partitions. */
-const printSummaries = (json: boolean, path: string, summaries: ReadonlyArray<Backup.Summary>) => {
-  const rows = summaries.map(({ bytes, checksum, partition, records, takenMillis, version }) => {
+/** Prints a row for each file. `path` is the one file, or the directory of a backup of many stores. */
+const printSummaries = (json: boolean, path: string, summaries: ReadonlyArray<Summary>) => {
+  const rows = summaries.map(({ bytes, checksum, file = "", partition, records, takenMillis, tenant, version }) => {
     const taken = new Date(takenMillis).toISOString()
-    const row = { file: path, partition: partition?.index, taken, version: Version.format(version), records, bytes }
+    const row = { file: file === "" ? path : join(path, file), partition: partition?.index, tenant, taken, version: Version.format(version), records, bytes }
     return json ? { ...row, version, checksum } : row
   })
   return printRows(json, rows)
@@ -102,7 +106,7 @@ export const backup = Command.make(
     module,
     maxPause: duration(
       "max-pause",
-      "With --module: the longest time for which sent jobs can't arrive. Default: 10 seconds"
+      "For partitions: the longest time for which sent jobs can't arrive. Default: 10 seconds"
     ),
     isCorrupted: toggle(
       "corrupted",
@@ -118,7 +122,7 @@ export const backup = Command.make(
       if (Option.isSome(module)) {
         if (force || isCorrupted) return yield* refuse("--force and --corrupted are for one store. Leave out --module.")
         const given = { maxPause: Option.getOrUndefined(maxPause), onProgress: yield* showProgress() }
-        return yield* onPartitions(module.value, options, (all) => all.backup(to, given))
+        return yield* onModule(module.value, options, (all) => all.backup(to, given), (all, withDirectory) => withDirectory(TenantBackups.backUp(all, to)))
       }
       const salvaged = yield* sourceOf(options.store, to, isCorrupted)
       const copy = Effect.map(Backup.toFile(to, { force, onProgress: yield* showProgress() }), (summary) => [summary])
@@ -162,6 +166,15 @@ const onTarget = Effect.fnUntraced(function* <A, E, R>(
   return yield* FileBackend.replace(settings, fill)
 })
 
+const restoreTenants = Effect.fnUntraced(function* (all: Tenants, from: string, replace: boolean, onBegin: Effect.Effect<void>) {
+  const { hadDirectory, removed, summaries } = yield* TenantBackups.restore(all, from, { replace, onBegin })
+  for (const tenant of removed)
+    yield* Console.error(`The tenant ${JSON.stringify(tenant)} was removed after the backup, and stays removed.`)
+  if (!hadDirectory)
+    yield* Console.error("No directory has said which tenants were removed after the backup. Remove those again.")
+  return summaries
+})
+
 export const restore = Command.make(
   "restore",
   {
@@ -175,7 +188,7 @@ export const restore = Command.make(
   ({ from, isCheck, json, module, partition, replace, ...options }) => {
     let hasBegun = false
     const unfinished = Option.isSome(module)
-      ? "some or all partitions are closed. Stop your processes, and run it again with --replace"
+      ? "some or all stores are closed. Stop your processes, and run it again with --replace"
       : "no process can use the store. Run it again"
     const state = () => (hasBegun ? `The restore is not complete, and ${unfinished}` : "Nothing was changed")
     return Effect.gen(function* () {
@@ -183,7 +196,7 @@ export const restore = Command.make(
       const isDirectory = type === "Directory"
       if (isDirectory !== Option.isSome(module))
         return yield* refuse(
-          "The backup of all partitions is a directory, and needs --module. That of one store is a file. Nothing was changed."
+          "The backup of all partitions or tenants is a directory, and needs --module. That of one store is a file. Nothing was changed."
         )
       if (isDirectory && Option.isSome(partition))
         return yield* refuse("--partition is for one file and one store. Nothing was changed. Leave out --module.")
@@ -196,9 +209,13 @@ export const restore = Command.make(
           return show(done)
         }
       })
+      const onBegin = Effect.sync(() => void (hasBegun = true))
       if (Option.isSome(module))
-        return yield* onPartitions(module.value, { ...options, create: true }, (all) =>
-          isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true))
+        return yield* onModule(
+          module.value,
+          { ...options, create: true },
+          (all) => isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true)),
+          (all, withDirectory) => isCheck ? Effect.map(TenantBackups.verify(from), ({ summaries }) => summaries) : withDirectory(restoreTenants(all, from, replace, onBegin))
         )
       if (isCheck) return [yield* Backup.verify(Backup.fromFile(from), { onProgress: show })]
       return [

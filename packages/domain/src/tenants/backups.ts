@@ -1,0 +1,140 @@
+/**
+ * Backs up and restores all tenants and their directory, for the command line. A backup is a folder with an ordinary
+ * backup of each store. Its *manifest* lists the tenants and their files. That is written last, so it also says that the
+ * backup is complete. No transaction spans two tenants, so each is copied at a moment of its own.
+ */
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import * as Backup from "../admin/backup/Backup.ts"
+import { asRestore, prepareRestore, whileClosed } from "../admin/backup/steps.ts"
+import { writeAtomically } from "../admin/backup/writeAtomically.ts"
+import { hasCode, invalidInput, unavailable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
+import { isRestoreNotComplete } from "../stm/store/restoreMarker.ts"
+import { Store } from "../stm/store/Store.ts"
+import { Entry } from "./Directory.ts"
+import type { TenantStores } from "./TenantStores.ts"
+
+type Stores<R, D> = TenantStores<StoreError, R, D>
+
+/** A file in the folder. The checksum tells it from that of another backup. */
+const Copy = Schema.Struct({ file: Schema.String, checksum: Schema.String })
+type Copy = typeof Copy.Type
+
+/** Only a tenant that was ready has a `copy`. */
+const Listed = Schema.Struct({ tenant: Schema.String, entry: Entry, copy: Schema.optional(Copy) })
+
+const Manifest = Schema.fromJsonString(Schema.Struct({ directory: Copy, tenants: Schema.Array(Listed) }))
+
+const manifestFile = "tenants.json"
+
+/** The stores that are open at the same time. Each needs a few megabytes. */
+const several = { concurrency: 8 }
+
+const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
+
+const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || entry?.state === "removed"
+
+const isGone = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
+
+/** A name may be too long for a file, or differ from another only in case. The index keeps the files apart. */
+const fileOf = (tenant: string, index: number): string =>
+  `${index}-${tenant.replaceAll(/[^\w-]/g, "_").slice(0, 64)}.backup`
+
+/** Returns a summary of each file. A tenant that can't be copied does not stop the others, but the backup then fails. */
+export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, folder: string) {
+  const { entries, store } = stores.directory
+  yield* (yield* FileSystem.FileSystem).makeDirectory(folder, { recursive: true, mode: 0o700 })
+  const summaries: Array<Backup.Summary & { readonly file: string; readonly tenant?: string | undefined }> = []
+  const save = <Id>(file: string, tenant?: string, options?: Backup.BackupOptions<Id>) =>
+    Effect.map(Backup.toFile(`${folder}/${file}`, options), (summary): Copy => {
+      summaries.push({ ...summary, file, tenant })
+      return { file, checksum: summary.checksum }
+    })
+  // The directory comes first, so that the list has every tenant that its copy has.
+  const directory = yield* save("directory.backup", undefined, { store })
+  const failures: Array<string> = []
+  const copyTenant = ([tenant, entry]: readonly [string, Entry], index: number) =>
+    entry.state !== "ready"
+      ? Effect.succeed({ tenant, entry })
+      : Effect.provide(save(fileOf(tenant, index), tenant), stores.layer(tenant)).pipe(
+          Effect.map((copy) => ({ tenant, entry, copy })),
+          Effect.catch((error) => {
+            if (!isGone(error)) failures.push(`${JSON.stringify(tenant)}: ${error.message}`)
+            return Effect.succeed({ tenant, entry: { ...entry, state: "removed" as const } })
+          })
+        )
+  const tenants = yield* Effect.forEach(yield* Stream.runCollect(entries.stream()), copyTenant, several)
+  if (failures.length > 0)
+    return yield* unavailable(
+      `The backup is not complete, so its files can only be restored one by one. Mend or remove these tenants, and back up into a new folder:\n${failures.join("\n")}`
+    )
+  const text = yield* Effect.orDie(Schema.encodeEffect(Manifest)({ directory, tenants }))
+  yield* writeAtomically(`${folder}/${manifestFile}`, Stream.encodeText(Stream.succeed(text)), () => Effect.void)
+  return summaries
+})
+
+/** Checks that a backup is complete, and that its files belong together. Needs no store. */
+export const verify = Effect.fnUntraced(function* (folder: string) {
+  const text = (yield* FileSystem.FileSystem).readFileString(`${folder}/${manifestFile}`)
+  const manifest = yield* Effect.mapError(Effect.flatMap(text, Schema.decodeEffect(Manifest)), (cause) =>
+    invalidInput(`${folder} has no readable ${manifestFile}. Nothing was changed. Use a complete backup of all tenants`, { cause })
+  )
+  const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { ...copy, tenant }))
+  const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: Copy & { readonly tenant?: string }) {
+    const summary = yield* Backup.verify(Backup.fromFile(`${folder}/${file}`))
+    if (summary.checksum === checksum) return { ...summary, file, tenant }
+    return yield* invalidInput(`${file} is from another backup. Nothing was changed. Use all files of one backup`)
+  })
+  return { manifest, summaries: yield* Effect.forEach([manifest.directory, ...copies], verifyOne, several) }
+})
+
+/**
+ * Restores the tenants, and then the directory. That forgets no tenant that was created since the backup, and revives
+ * none that was removed. Returns the summaries of the restored files, the names of the tenants that stay removed, and
+ * whether a directory was there to ask. `onBegin` runs before the first change.
+ */
+export const restore = Effect.fnUntraced(function* <R, D>(
+  stores: Stores<R, D>,
+  folder: string,
+  { onBegin, replace }: { readonly replace: boolean; readonly onBegin: Effect.Effect<void> }
+) {
+  const { directory } = stores
+  const { manifest, summaries } = yield* verify(folder)
+  const prepare = (store: StoreShape, { file }: Copy) =>
+    Effect.provideService(prepareRestore(Backup.fromFile(`${folder}/${file}`), Store, replace), Store, store)
+  const ofDirectory = yield* prepare(yield* directory.store, manifest.directory)
+  // After a restore that was killed, the directory is unreadable. The stores of removed tenants then still refuse.
+  const present = new Map(
+    yield* Effect.catchIf(Stream.runCollect(directory.entries.stream()), isRestoreNotComplete, () => Effect.succeed([]))
+  )
+  const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { copy, tenant }))
+  const removed = new Set(copies.map(({ tenant }) => tenant).filter((tenant) => isRemoved(present.get(tenant))))
+  const inTenants = <E, R2>(use: (steps: typeof ofDirectory) => Effect.Effect<unknown, E, R2>) =>
+    Effect.forEach(
+      copies.filter(({ tenant }) => !removed.has(tenant)),
+      ({ copy, tenant }) =>
+        stores.use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use)).pipe(
+          Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant)))
+        ),
+      several
+    )
+  // Not all stores can be open at once, so a first pass only checks them.
+  yield* inTenants(() => Effect.void)
+  yield* onBegin
+  const run = ({ close, fill, open }: typeof ofDirectory) => Effect.all([close, fill, open])
+  const entries = new Map(present)
+  const finish = Effect.suspend(() => {
+    for (const { copy, entry, tenant } of manifest.tenants) {
+      if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
+      entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
+    }
+    // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once.
+    return Effect.forEach(entries, ([tenant, entry]) => Effect.andThen(directory.entries.set(tenant, entry), entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : Effect.void), several)
+  })
+  yield* whileClosed(Effect.all([inTenants(run), run(ofDirectory), finish]), halfRestored)
+  return { summaries: summaries.filter(({ tenant }) => tenant === undefined || !removed.has(tenant)), removed, hadDirectory: present.size > 0 }
+}, asRestore)

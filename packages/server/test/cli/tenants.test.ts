@@ -1,0 +1,120 @@
+/** `weft backup`, `restore` and `problems` with `--module`, on tenants in files. */
+import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs"
+import * as path from "node:path"
+import { Effect, Layer, Schema, Stream } from "effect"
+import { TestClock } from "effect/testing"
+import { expect, it } from "vitest"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { DJobs, DRef, Namespaces, Store } from "@weft/domain"
+import { runWeft } from "../support/runWeft.ts"
+import { run } from "../support/served.ts"
+import { directory } from "../support/serveProcess.ts"
+
+const note = DRef.make("note", { value: Schema.String, initial: "" })
+const mails = DJobs.make("mails", { value: Schema.Int })
+
+class Shared extends Store.named<Shared>()("shared") {}
+
+const setUp = Effect.gen(function* () {
+  const folder = yield* directory
+  const at = (name: string) => path.join(folder, name)
+  mkdirSync(at("data"))
+  const backend = (name: string) => FileBackend.layer({ path: at(`data/${encodeURIComponent(name)}.weft`) })
+  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+    backend,
+    directory: Shared,
+    layer: (): Layer.Layer<never> => {
+      throw new Error("The command has built the application's Layer")
+    }
+  }) {}
+  const layer = Shared.layer(backend("shared"))
+  // A module in a temporary folder can't import Weft, so it gets its exports from this test.
+  Object.assign(globalThis, { [folder]: { Tenants, layer } })
+  writeFileSync(at("all.mjs"), `export const { Tenants, layer } = globalThis[${JSON.stringify(folder)}]`)
+  writeFileSync(at("class.mjs"), `export const { Tenants } = globalThis[${JSON.stringify(folder)}]`)
+  const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("all.mjs")))
+  const script = <A, E>(self: Effect.Effect<A, E, Shared>) => Effect.provide(self, layer)
+  const inTenant = <A, E>(name: string, self: Effect.Effect<A, E, Store>) => script(Effect.provide(self, Tenants.store(name)))
+  const write = (name: string, text: string) => Effect.andThen(script(Tenants.create(name)), inTenant(name, note.set(text)))
+  const notes = Effect.flatMap(script(Stream.runCollect(Tenants.names)), (names) =>
+    Effect.forEach(names, (name) => Effect.map(inTenant(name, note.get), (text) => `${name}: ${text}`))
+  )
+  const drop = (prefix: string) => {
+    for (const file of readdirSync(at("data"))) if (file.startsWith(prefix)) rmSync(at(`data/${file}`))
+  }
+  return { at, drop, inTenant, notes, script, Tenants, weft, write }
+})
+
+it("restores all tenants, keeps a newer one, and revives no removed one", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, drop, notes, script, Tenants, weft, write } = yield* setUp
+      for (const name of ["a/b", "dropped", "left"]) yield* write(name, "monday")
+      expect((yield* weft("backup", at("monday"), "--json")).printed).toContain('0-a_b.backup","tenant":"a/b"')
+      for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
+      yield* script(Effect.forEach(["dropped", "left"], Tenants.remove))
+      drop("dropped")
+      expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
+      const { errors, exitCode } = yield* weft("restore", at("monday"), "--replace")
+      expect([exitCode, errors.match(/"\w+"(?= was removed after the backup)/g)]).toEqual([0, ['"dropped"', '"left"']])
+      expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])
+      expect((yield* Effect.flip(script(Tenants.create("dropped")))).message).toContain("was removed")
+      // Without the directory, only the store of a tenant knows of its removal.
+      drop("shared")
+      const again = yield* weft("restore", at("monday"), "--replace")
+      expect(again.errors).toMatch(/"left" was removed[^]*Remove those again/)
+      expect(yield* notes).toEqual(["a/b: monday", "dropped: monday"])
+      expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left": .*`remove` again/)
+    })
+  ))
+
+it("restores into new stores, wakes each tenant, and refuses what is incomplete", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, drop, notes, weft, write } = yield* setUp
+      expect((yield* weft("backup", at("none"))).exitCode).toBe(1)
+      expect(readdirSync(at("data"))).toEqual([])
+      for (const name of ["acme", "globex"]) yield* write(name, "monday")
+      yield* weft("backup", at("monday"))
+      yield* write("globex", "tuesday")
+      drop("acme")
+      expect((yield* weft("backup", at("tuesday"))).errors).toMatch(/not complete[^]*"acme": /)
+      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("no readable tenants.json")
+      drop("shared")
+      expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
+      expect(existsSync(at("data/shared.weft"))).toBe(false)
+      // The store of Globex is not empty, so that of Acme must stay empty.
+      expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
+      drop("globex")
+      expect((yield* weft("restore", at("monday"))).exitCode).toBe(0)
+      expect(yield* notes).toEqual(["acme: monday", "globex: monday"])
+      const wakeUps = runWeft({ WEFT_STORE: `file:${at("data/shared.weft")}` })
+      const { printed } = yield* Effect.promise(() => wakeUps("job", "list", "weft.tenants.Tenants/wakeUps"))
+      expect(printed).toMatch(/acme[^]*globex|globex[^]*acme/)
+      copyFileSync(at("tuesday/1-globex.backup"), at("monday/1-globex.backup"))
+      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("from another backup")
+    })
+  ))
+
+it("names the tenants in trouble, and misses no worker of a closed one that has a wake-up", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, drop, inTenant, script, Tenants, weft, write } = yield* setUp
+      for (const name of ["forgotten", "healthy", "lost", "woken"]) yield* write(name, "")
+      expect((yield* weft("problems")).errors).toContain("Nothing is wrong")
+      // These jobs were added in 1970.
+      const addLate = (name: string) => Effect.provide(inTenant(name, mails.add(1)), TestClock.layer())
+      yield* Effect.forEach(["forgotten", "woken"], addLate)
+      yield* script(Tenants.wake("woken"))
+      drop("lost")
+      const { exitCode, printed } = yield* weft("problems")
+      expect(exitCode).toBe(3)
+      expect(printed.trim().split("\n")).toEqual([
+        expect.stringMatching(/^error +tenant "forgotten": mails: .*Check that a worker runs/),
+        expect.stringMatching(/^error +tenant "lost": /),
+        expect.stringMatching(/^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/)
+      ])
+      const withoutLayer = yield* Effect.promise(() => runWeft({})("problems", "--module", at("class.mjs")))
+      expect(withoutLayer.errors).toContain("Export its Layer as `layer`")
+    })
+  ))
