@@ -74,6 +74,7 @@ export class TenantStores<E, R, D> {
           Effect.andThen(this.directory.advance(name, "removing"), Effect.mapError(erase, unfinished(name)))
         )
       )
+      yield* this.directory.wakeUps.jobs.remove(name)
       yield* this.directory.advance(name, "removed")
     })
   }

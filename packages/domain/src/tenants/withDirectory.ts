@@ -1,20 +1,27 @@
 /** What `layer` of a class with a directory runs: opens the tenants that the directory has. */
 import * as Effect from "effect/Effect"
 import type * as LayerMap from "effect/LayerMap"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
+import { wholeOption } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Store } from "../stm/store/Store.ts"
 import { FailedOpenings } from "./FailedOpenings.ts"
 import { awaitRefusal } from "./marker.ts"
-import type { Options } from "./Namespaces.ts"
+import type { DirectoryOptions } from "./Namespaces.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import type { TenantStores } from "./TenantStores.ts"
+import { takeWakeUps, withWakeUp } from "./waking.ts"
+
+const defaultMaxWoken = 20
 
 export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   stores: TenantStores<E, R, D>,
-  options: Options<string, E, R, S, E2, R2>
+  options: DirectoryOptions<D, E, R, S, E2, R2>
 ) {
   type Tenants = LayerMap.LayerMap<string, Store | S, E | E2 | StoreError>
+  const { wakeUps } = stores.directory
+  const { maxWoken = options.layer === undefined ? 0 : defaultMaxWoken } = options
+  const hasWorkers = wholeOption("maxWoken of Namespaces", maxWoken) > 0
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   let map: Tenants
@@ -26,11 +33,13 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
       // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
       const forget = Effect.forkDetach(map.invalidate(name))
       yield* Effect.forkIn(Effect.andThen(awaitRefusal(store, tenant), forget), scope)
-      return yield* buildLayer(options.layer, name, store, scope)
+      const build = buildLayer(options.layer, name, store, scope)
+      return yield* Scope.provide(withWakeUp(wakeUps, { hasWorkers, name, store }, build), scope)
     })
     return yield* failures.attempt(name, opening)
   })
   map = yield* openTenants(open, options.idleTimeToLive)
+  if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants
 })
