@@ -26,6 +26,7 @@ import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
 import { Directory } from "./Directory.ts"
+import { withMetricLabels } from "./metricLabels.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import { TenantStores } from "./TenantStores.ts"
 import { withDirectory } from "./withDirectory.ts"
@@ -127,7 +128,7 @@ const classOf = <K, S, E, R>(id: string, make: Effect.Effect<LayerMap.LayerMap<K
   return Object.assign(tag, {
     layer,
     layerNoDeps: layer,
-    get: (name: K) => Layer.unwrap(Effect.map(tag, (map) => map.get(name))),
+    get: (name: K) => Layer.unwrap(Effect.map(tag, (map) => withMetricLabels(map.get(name), id, name))),
     contextEffect: (name: K) => Effect.flatMap(tag, (map) => map.contextEffect(name)),
     contextEffectOption: (name: K) => Effect.flatMap(tag, (map) => map.contextEffectOption(name)),
     invalidate: (name: K) => Effect.flatMap(tag, (map) => map.invalidate(name))
@@ -139,12 +140,12 @@ const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, 
     const built = yield* Layer.buildWithMemoMap(Store.layer(options.backend(name), options.store), memoMap, scope)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })
-  return classOf(id, openTenants(open, options.idleTimeToLive))
+  return classOf(id, openTenants(id, open, options.idleTimeToLive))
 }
 
 const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOptions<D, E, R, S, E2, R2>) => {
   const stores = new TenantStores(new Directory(id, options.directory), options)
-  const tag = classOf(id, withDirectory(stores, options))
+  const tag = classOf(id, withDirectory(id, stores, options))
   // If the caller has the `layer` of the class, its next `get` sees the change.
   const invalidate = (name: string) =>
     Effect.flatMap(Effect.serviceOption(tag), (map) => (map._tag === "Some" ? map.value.invalidate(name) : Effect.void))
@@ -153,10 +154,11 @@ const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOp
     adopt: (name) => Effect.andThen(stores.adopt(name), invalidate(name)),
     remove: (name) => Effect.andThen(stores.remove(name), invalidate(name)),
     names: stores.directory.names,
-    store: (name) => stores.layer(name),
+    store: (name) => withMetricLabels(stores.layer(name), id, name),
     wake: (name) => Effect.andThen(stores.directory.find(name), stores.directory.wakeUps.wakeBy(name))
   }
-  return Object.assign(tag, tenants)
+  // The command line finds the stores by this member.
+  return Object.assign(tag, tenants, { "~tenantStores": stores })
 }
 
 /**

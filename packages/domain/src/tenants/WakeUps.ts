@@ -67,12 +67,25 @@ export class WakeUps<D> {
     return transactWith({ store: this.store })(body as Effect.Effect<A, StoreError>) as Effect.Effect<A, StoreError, D>
   }
 
-  /** Whether a tenant has a wake-up, or is open in any process. */
-  isLookedAfter(name: string): Effect.Effect<boolean, StoreError, D> {
+  private isOpen(name: string): Effect.Effect<boolean, StoreError, D> {
     const openingsIn = (session: string) => this.openings.values({ prefix: [session, name], limit: 1 })
     const openings = Effect.flatMap(this.sessions.values(), (all) => Effect.forEach(all, openingsIn))
+    return Effect.map(openings, (found) => found.flat().length > 0)
+  }
+
+  /** Whether a tenant has a wake-up, or is open in any process. */
+  isLookedAfter(name: string): Effect.Effect<boolean, StoreError, D> {
     return this.transact(
-      Effect.zipWith(this.jobs.get(name), openings, (job, found) => Option.isSome(job) || found.flat().length > 0)
+      Effect.zipWith(this.jobs.get(name), this.isOpen(name), (job, isOpen) => Option.isSome(job) || isOpen)
+    )
+  }
+
+  /** The milliseconds until the wake-up of a closed tenant is due. `undefined` if it has none, or is open. */
+  closedFor(name: string): Effect.Effect<number | undefined, StoreError, D> {
+    return this.transact(
+      Effect.map(Effect.all([this.jobs.get(name), this.isOpen(name), this.store]), ([job, isOpen, { engine }]) =>
+        Option.isNone(job) || isOpen ? undefined : job.value.readyMillis - engine.nowMillis()
+      )
     )
   }
 

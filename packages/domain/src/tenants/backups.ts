@@ -81,7 +81,10 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
 export const verify = Effect.fnUntraced(function* (folder: string) {
   const text = (yield* FileSystem.FileSystem).readFileString(`${folder}/${manifestFile}`)
   const manifest = yield* Effect.mapError(Effect.flatMap(text, Schema.decodeEffect(Manifest)), (cause) =>
-    invalidInput(`${folder} has no readable ${manifestFile}. Nothing was changed. Use a complete backup of all tenants`, { cause })
+    invalidInput(
+      `${folder} has no readable ${manifestFile}. Nothing was changed. Use a complete backup of all tenants`,
+      { cause }
+    )
   )
   const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { ...copy, tenant }))
   const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: Copy & { readonly tenant?: string }) {
@@ -117,9 +120,9 @@ export const restore = Effect.fnUntraced(function* <R, D>(
     Effect.forEach(
       copies.filter(({ tenant }) => !removed.has(tenant)),
       ({ copy, tenant }) =>
-        stores.use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use)).pipe(
-          Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant)))
-        ),
+        stores
+          .use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use))
+          .pipe(Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant)))),
       several
     )
   // Not all stores can be open at once, so a first pass only checks them.
@@ -133,8 +136,20 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
     }
     // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once.
-    return Effect.forEach(entries, ([tenant, entry]) => Effect.andThen(directory.entries.set(tenant, entry), entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : Effect.void), several)
+    return Effect.forEach(
+      entries,
+      ([tenant, entry]) =>
+        Effect.andThen(
+          directory.entries.set(tenant, entry),
+          entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : Effect.void
+        ),
+      several
+    )
   })
   yield* whileClosed(Effect.all([inTenants(run), run(ofDirectory), finish]), halfRestored)
-  return { summaries: summaries.filter(({ tenant }) => tenant === undefined || !removed.has(tenant)), removed, hadDirectory: present.size > 0 }
+  return {
+    summaries: summaries.filter(({ tenant }) => tenant === undefined || !removed.has(tenant)),
+    removed,
+    hadDirectory: present.size > 0
+  }
 }, asRestore)

@@ -37,5 +37,9 @@ export const metricLabels = Effect.fnUntraced(function* (
 })
 
 /** Labels the metrics of a tenant's Layer, and of the code that it is provided to. */
-export const withMetricLabels = <A, E, R>(self: Layer.Layer<A, E, R>, tenants: string, name: unknown): Layer.Layer<A, E, R> =>
+export const withMetricLabels = <A, E, R>(
+  self: Layer.Layer<A, E, R>,
+  tenants: string,
+  name: unknown
+): Layer.Layer<A, E, R> =>
   Layer.provideMerge(self, Layer.effect(Metric.CurrentMetricAttributes, metricLabels(tenants, name)))

@@ -4,11 +4,13 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as LayerMap from "effect/LayerMap"
+import * as Metric from "effect/Metric"
 import * as Scope from "effect/Scope"
 import { Backend } from "../backend/Backend.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
+import { metricLabels } from "./metricLabels.ts"
 
 /** Builds the option `layer` on a tenant's store. Returns its services and the store. */
 export const buildLayer = <K, S, E, R>(
@@ -22,8 +24,9 @@ export const buildLayer = <K, S, E, R>(
       Effect.succeed(Context.make(Store, store) as Context.Context<Store | S>)
     : Effect.provideService(buildOnStore(layer, name, store, scope), Backend, store.engine.backend)
 
-/** Makes the map of the open tenants. `open` opens one, until its scope closes. */
+/** Makes the map of the open tenants of the class `id`. `open` opens one, until its scope closes. */
 export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
+  id: string,
   open: (name: K, scope: Scope.Closeable, memoMap: Layer.MemoMap) => Effect.Effect<Context.Context<A>, E, R>,
   idleTimeToLive: Duration.Input | undefined
 ) {
@@ -31,7 +34,8 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   const openEntry = Effect.fnUntraced(function* (name: K, memoMap: Layer.MemoMap, entry: Scope.Scope) {
     const scope = yield* Scope.fork(all)
     yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
-    return yield* open(name, scope, memoMap)
+    const labels = yield* Scope.provide(metricLabels(id, name), scope)
+    return yield* Effect.provideService(open(name, scope, memoMap), Metric.CurrentMetricAttributes, labels)
   })
   const lookup = (name: K): Layer.Layer<A, E> =>
     Layer.fromBuild((memoMap, entry) =>

@@ -15,6 +15,7 @@ import { takeWakeUps, withWakeUp } from "./waking.ts"
 const defaultMaxWoken = 20
 
 export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
+  id: string,
   stores: TenantStores<E, R, D>,
   options: DirectoryOptions<D, E, R, S, E2, R2>
 ) {
@@ -38,7 +39,7 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
     })
     return yield* failures.attempt(name, opening)
   })
-  map = yield* openTenants(open, options.idleTimeToLive)
+  map = yield* openTenants(id, open, options.idleTimeToLive)
   if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants

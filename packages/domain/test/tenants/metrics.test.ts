@@ -8,7 +8,8 @@ import { Sim } from "../../testing/Sim.ts"
 const mails = DJobs.make("mails", { value: Schema.Int })
 const backend = (_tenant: unknown) => MemoryBackend.layer()
 
-const report = (count: number) => Effect.andThen(Effect.replicateEffect(mails.add(0), count), DJobs.reportMetrics(mails))
+const report = (count: number) =>
+  Effect.andThen(Effect.replicateEffect(mails.add(0), count), DJobs.reportMetrics(mails))
 
 /** The labels and the value of each gauge of waiting jobs. */
 const waiting = Effect.map(Metric.snapshot, (all) =>
@@ -27,7 +28,9 @@ it("keeps apart tenants, classes and names that are objects, and leaves no serie
   return Effect.gen(function* () {
     for (const name of ["a", { id: 1 }, { id: 2 }]) yield* Effect.provide(Effect.void, Shops.get(name))
     yield* Effect.sleep("40 seconds")
-    yield* Effect.provideService(Effect.provide(report(2), Teams.get("a")), Metric.CurrentMetricAttributes, { zone: "eu" })
+    yield* Effect.provideService(Effect.provide(report(2), Teams.get("a")), Metric.CurrentMetricAttributes, {
+      zone: "eu"
+    })
     expect(yield* waiting).toEqual(["Shops a: 1", 'Shops {"id":1}: 1', 'Shops {"id":2}: 1', "eu Teams a: 2"])
     yield* Effect.sleep("40 seconds")
     expect(yield* waiting).toEqual(["eu Teams a: 2"])

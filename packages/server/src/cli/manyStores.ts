@@ -36,16 +36,24 @@ const membersOf = <A>(exports: Exports, key: string): ReadonlyArray<A> => [
 ]
 
 /** Runs an effect with the module's export `layer`. A class of tenants knows only the name of its directory's store. */
-export type WithDirectory = <A, E, R>(use: Effect.Effect<A, E, R>) => Effect.Effect<A, E | CliError.UserError | StoreError, R>
+export type WithDirectory = <A, E, R>(
+  use: Effect.Effect<A, E, R>
+) => Effect.Effect<A, E | CliError.UserError | StoreError, R>
 
-const withDirectoryOf = (file: string, { layer }: Exports, { directory: { store } }: Tenants): WithDirectory => (use) =>
-  Effect.scopedWith(Effect.fnUntraced(function* (scope) {
-  const services = Layer.isLayer(layer) ? yield* Layer.buildWithScope(layer as Layer.Layer<never, StoreError>, scope) : undefined
-  if (services?.mapUnsafe.has(store.key) === true) return yield* Effect.provideContext(use, services)
-  return yield* refuse(
-    `The module ${file} does not provide the store of the directory, ${store.key}. No tenant was opened. Export its Layer as \`layer\`, with all that the tenants' backends need.`
-  )
-}))
+const withDirectoryOf =
+  (file: string, { layer }: Exports, { directory: { store } }: Tenants): WithDirectory =>
+  (use) =>
+    Effect.scopedWith(
+      Effect.fnUntraced(function* (scope) {
+        const services = Layer.isLayer(layer)
+          ? yield* Layer.buildWithScope(layer as Layer.Layer<never, StoreError>, scope)
+          : undefined
+        if (services?.mapUnsafe.has(store.key) === true) return yield* Effect.provideContext(use, services)
+        return yield* refuse(
+          `The module ${file} does not provide the store of the directory, ${store.key}. No tenant was opened. Export its Layer as \`layer\`, with all that the tenants' backends need.`
+        )
+      })
+    )
 
 /**
  * Runs a command on the partitions or tenants that a module exports. It opens none of them, and does not build the
@@ -71,7 +79,9 @@ export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = n
     )
   const use = Effect.gen(function* () {
     const [all] = tenants
-    return all === undefined ? yield* ofPartitions(partitions[0]!) : yield* ofTenants!(all, withDirectoryOf(file, exports, all))
+    return all === undefined
+      ? yield* ofPartitions(partitions[0]!)
+      : yield* ofTenants!(all, withDirectoryOf(file, exports, all))
   })
   return yield* use.pipe(Effect.provideService(MayCreate, create), Effect.provideService(LogsSettings, false))
 })

@@ -34,15 +34,17 @@ const setUp = Effect.gen(function* () {
   writeFileSync(at("class.mjs"), `export const { Tenants } = globalThis[${JSON.stringify(folder)}]`)
   const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("all.mjs")))
   const script = <A, E>(self: Effect.Effect<A, E, Shared>) => Effect.provide(self, layer)
-  const inTenant = <A, E>(name: string, self: Effect.Effect<A, E, Store>) => script(Effect.provide(self, Tenants.store(name)))
-  const write = (name: string, text: string) => Effect.andThen(script(Tenants.create(name)), inTenant(name, note.set(text)))
+  const inTenant = <A, E>(name: string, self: Effect.Effect<A, E, Store>) =>
+    script(Effect.provide(self, Tenants.store(name)))
+  const write = (name: string, text: string) =>
+    Effect.andThen(script(Tenants.create(name)), inTenant(name, note.set(text)))
   const notes = Effect.flatMap(script(Stream.runCollect(Tenants.names)), (names) =>
     Effect.forEach(names, (name) => Effect.map(inTenant(name, note.get), (text) => `${name}: ${text}`))
   )
   const drop = (prefix: string) => {
     for (const file of readdirSync(at("data"))) if (file.startsWith(prefix)) rmSync(at(`data/${file}`))
   }
-  return { at, drop, inTenant, notes, script, Tenants, weft, write }
+  return { at, backend, drop, inTenant, notes, script, Tenants, weft, write }
 })
 
 it("restores all tenants, keeps a newer one, and revives no removed one", () =>
@@ -99,7 +101,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
 it("names the tenants in trouble, and misses no worker of a closed one that has a wake-up", () =>
   run(
     Effect.gen(function* () {
-      const { at, drop, inTenant, script, Tenants, weft, write } = yield* setUp
+      const { at, backend, drop, inTenant, script, Tenants, weft, write } = yield* setUp
       for (const name of ["forgotten", "healthy", "lost", "woken"]) yield* write(name, "")
       expect((yield* weft("problems")).errors).toContain("Nothing is wrong")
       // These jobs were added in 1970.
@@ -112,8 +114,16 @@ it("names the tenants in trouble, and misses no worker of a closed one that has 
       expect(printed.trim().split("\n")).toEqual([
         expect.stringMatching(/^error +tenant "forgotten": mails: .*Check that a worker runs/),
         expect.stringMatching(/^error +tenant "lost": /),
-        expect.stringMatching(/^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/)
+        expect.stringMatching(
+          /^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/
+        )
       ])
+      // An open tenant does lack a worker.
+      class Idle extends Namespaces.Service<Idle>()("Tenants", { backend, directory: Shared }) {}
+      const whileOpen = yield* script(
+        weft("problems").pipe(Effect.provide(Idle.get("woken")), Effect.provide(Idle.layer))
+      )
+      expect(whileOpen.printed).toMatch(/error +tenant "woken": mails/)
       const withoutLayer = yield* Effect.promise(() => runWeft({})("problems", "--module", at("class.mjs")))
       expect(withoutLayer.errors).toContain("Export its Layer as `layer`")
     })

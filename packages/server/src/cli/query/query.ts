@@ -124,9 +124,7 @@ export const query = Command.make(
             options,
             Store.use((store) => copyFrom([store]))
           )
-        return yield* onModule(module.value, options, (all) =>
-          Effect.scoped(Effect.flatMap(all.openAll(), copyFrom))
-        )
+        return yield* onModule(module.value, options, (all) => Effect.scoped(Effect.flatMap(all.openAll(), copyFrom)))
       }).pipe(Effect.provideService(ReadCacheBytes, cacheBytes))
       if (file !== undefined) yield* Effect.andThen(save(database!, tables, file.partial, file.isFolder), file.complete)
       yield* Option.isSome(sql) ? printResult(format, database!, sql.value) : printTables(format, tables)

@@ -49,7 +49,15 @@ const showProgress = Effect.fnUntraced(function* (totalBytes?: number) {
 const printSummaries = (json: boolean, path: string, summaries: ReadonlyArray<Summary>) => {
   const rows = summaries.map(({ bytes, checksum, file = "", partition, records, takenMillis, tenant, version }) => {
     const taken = new Date(takenMillis).toISOString()
-    const row = { file: file === "" ? path : join(path, file), partition: partition?.index, tenant, taken, version: Version.format(version), records, bytes }
+    const row = {
+      file: file === "" ? path : join(path, file),
+      partition: partition?.index,
+      tenant,
+      taken,
+      version: Version.format(version),
+      records,
+      bytes
+    }
     return json ? { ...row, version, checksum } : row
   })
   return printRows(json, rows)
@@ -122,7 +130,12 @@ export const backup = Command.make(
       if (Option.isSome(module)) {
         if (force || isCorrupted) return yield* refuse("--force and --corrupted are for one store. Leave out --module.")
         const given = { maxPause: Option.getOrUndefined(maxPause), onProgress: yield* showProgress() }
-        return yield* onModule(module.value, options, (all) => all.backup(to, given), (all, withDirectory) => withDirectory(TenantBackups.backUp(all, to)))
+        return yield* onModule(
+          module.value,
+          options,
+          (all) => all.backup(to, given),
+          (all, withDirectory) => withDirectory(TenantBackups.backUp(all, to))
+        )
       }
       const salvaged = yield* sourceOf(options.store, to, isCorrupted)
       const copy = Effect.map(Backup.toFile(to, { force, onProgress: yield* showProgress() }), (summary) => [summary])
@@ -166,7 +179,12 @@ const onTarget = Effect.fnUntraced(function* <A, E, R>(
   return yield* FileBackend.replace(settings, fill)
 })
 
-const restoreTenants = Effect.fnUntraced(function* (all: Tenants, from: string, replace: boolean, onBegin: Effect.Effect<void>) {
+const restoreTenants = Effect.fnUntraced(function* (
+  all: Tenants,
+  from: string,
+  replace: boolean,
+  onBegin: Effect.Effect<void>
+) {
   const { hadDirectory, removed, summaries } = yield* TenantBackups.restore(all, from, { replace, onBegin })
   for (const tenant of removed)
     yield* Console.error(`The tenant ${JSON.stringify(tenant)} was removed after the backup, and stays removed.`)
@@ -214,8 +232,11 @@ export const restore = Command.make(
         return yield* onModule(
           module.value,
           { ...options, create: true },
-          (all) => isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true)),
-          (all, withDirectory) => isCheck ? Effect.map(TenantBackups.verify(from), ({ summaries }) => summaries) : withDirectory(restoreTenants(all, from, replace, onBegin))
+          (all) => (isCheck ? all.verify(from, { onProgress: show }) : all.restore(from, optionsOf(true))),
+          (all, withDirectory) =>
+            isCheck
+              ? Effect.map(TenantBackups.verify(from), ({ summaries }) => summaries)
+              : withDirectory(restoreTenants(all, from, replace, onBegin))
         )
       if (isCheck) return [yield* Backup.verify(Backup.fromFile(from), { onProgress: show })]
       return [
