@@ -11,7 +11,7 @@ import * as Backup from "../admin/backup/Backup.ts"
 import { asRestore, prepareRestore, whileClosed } from "../admin/backup/steps.ts"
 import { writeAtomically } from "../admin/backup/writeAtomically.ts"
 import { hasCode, invalidInput, unavailable } from "../backend/errors.ts"
-import type { StoreError } from "../backend/StoreError.ts"
+import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { isRestoreNotComplete } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
@@ -39,6 +39,14 @@ const halfRestored = "some tenants have their old data, or refuse all processes.
 const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || entry?.state === "removed"
 
 const isGone = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
+
+/** The error of a store does not say whose it is. The command has its own advice for one that is not empty. */
+const naming =
+  (tenant: string) =>
+  <E>(cause: E): E | StoreError =>
+    StoreError.is(cause) && !hasCode(cause, "NotEmpty")
+      ? unavailable(`The tenant ${JSON.stringify(tenant)} can't be restored: ${cause.reason.message}`, { cause })
+      : cause
 
 /** A name may be too long for a file, or differ from another only in case. The index keeps the files apart. */
 const fileOf = (tenant: string, index: number): string =>
@@ -122,7 +130,10 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       ({ copy, tenant }) =>
         stores
           .use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use))
-          .pipe(Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant)))),
+          .pipe(
+            Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant))),
+            Effect.mapError(naming(tenant))
+          ),
       several
     )
   // Not all stores can be open at once, so a first pass only checks them.

@@ -46,7 +46,7 @@ const withDirectoryOf =
     Effect.scopedWith(
       Effect.fnUntraced(function* (scope) {
         const services = Layer.isLayer(layer)
-          ? yield* Layer.buildWithScope(layer as Layer.Layer<never, StoreError>, scope)
+          ? yield* Layer.buildWithScope(layer as unknown as Layer.Layer<never, StoreError>, scope)
           : undefined
         if (services?.mapUnsafe.has(store.key) === true) return yield* Effect.provideContext(use, services)
         return yield* refuse(

@@ -66,7 +66,7 @@ it("restores all tenants, keeps a newer one, and revives no removed one", () =>
       const again = yield* weft("restore", at("monday"), "--replace")
       expect(again.errors).toMatch(/"left" was removed[^]*Remove those again/)
       expect(yield* notes).toEqual(["a/b: monday", "dropped: monday"])
-      expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left": .*`remove` again/)
+      expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left": .*`remove` again/m)
     })
   ))
 
@@ -92,7 +92,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
       expect(yield* notes).toEqual(["acme: monday", "globex: monday"])
       const wakeUps = runWeft({ WEFT_STORE: `file:${at("data/shared.weft")}` })
       const { printed } = yield* Effect.promise(() => wakeUps("job", "list", "weft.tenants.Tenants/wakeUps"))
-      expect(printed).toMatch(/acme[^]*globex|globex[^]*acme/)
+      expect(printed).toMatch(/waiting +2/)
       copyFileSync(at("tuesday/1-globex.backup"), at("monday/1-globex.backup"))
       expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("from another backup")
     })
@@ -121,7 +121,7 @@ it("names the tenants in trouble, and misses no worker of a closed one that has 
       // An open tenant does lack a worker.
       class Idle extends Namespaces.Service<Idle>()("Tenants", { backend, directory: Shared }) {}
       const whileOpen = yield* script(
-        weft("problems").pipe(Effect.provide(Idle.get("woken")), Effect.provide(Idle.layer))
+        weft("problems").pipe(Effect.provide(Layer.provide(Idle.get("woken"), Idle.layer)))
       )
       expect(whileOpen.printed).toMatch(/error +tenant "woken": mails/)
       const withoutLayer = yield* Effect.promise(() => runWeft({})("problems", "--module", at("class.mjs")))

@@ -164,13 +164,14 @@ const ofTenants = Effect.fnUntraced(function* (all: Tenants) {
   const { entries, store, wakeUps } = all.directory
   const listed = yield* Stream.runCollect(entries.stream())
   const count = yield* progress("tenants checked", listed.length)
-  const ofReady = Effect.fnUntraced(function* (tenant: string) {
+  const ofTenant = Effect.fnUntraced(function* (tenant: string, { state }: (typeof listed)[number][1]) {
+    if (state !== "ready") return unfinished(state)
     const { found } = yield* Effect.provide(findProblems([]), all.layer(tenant))
     const inMillis = found.length === 0 ? undefined : yield* wakeUps.closedFor(tenant)
     return inMillis === undefined ? found : found.map((problem) => whileClosed(problem, inMillis))
   })
-  const check = ([tenant, { state }]: (typeof listed)[number]) =>
-    (state === "ready" ? ofReady(tenant) : Effect.succeed(unfinished(state))).pipe(
+  const check = ([tenant, entry]: (typeof listed)[number]) =>
+    ofTenant(tenant, entry).pipe(
       Effect.catch((error) => Effect.succeed([ofTheStore(error.message)])),
       Effect.map((found) => found.map((problem) => ({ tenant, ...problem }))),
       Effect.tap(count(1))
