@@ -57,7 +57,7 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
   const { entries, store } = stores.directory
   yield* (yield* FileSystem.FileSystem).makeDirectory(folder, { recursive: true, mode: 0o700 })
   const summaries: Array<Backup.Summary & { readonly file: string; readonly tenant?: string | undefined }> = []
-  const save = <Id>(file: string, tenant?: string, options?: Backup.BackupOptions<Id>) =>
+  const save = <Id = Store>(file: string, tenant?: string, options?: Backup.BackupOptions<Id>) =>
     Effect.map(Backup.toFile(`${folder}/${file}`, options), (summary): Copy => {
       summaries.push({ ...summary, file, tenant })
       return { file, checksum: summary.checksum }

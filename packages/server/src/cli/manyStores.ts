@@ -45,6 +45,7 @@ const withDirectoryOf =
   (use) =>
     Effect.scopedWith(
       Effect.fnUntraced(function* (scope) {
+        // The types of a module are gone when it runs. Its Layer must require nothing.
         const services = Layer.isLayer(layer)
           ? yield* Layer.buildWithScope(layer as unknown as Layer.Layer<never, StoreError>, scope)
           : undefined
