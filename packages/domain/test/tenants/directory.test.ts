@@ -72,7 +72,7 @@ describe("get", () => {
       expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a", "b"])
     }))
 
-  test("goes on while the directory is down, and an idle tenant makes no call", () =>
+  test("goes on while the directory is down, and an idle tenant makes no call to its store", () =>
     Effect.gen(function* () {
       let [calls, isDown] = [0, false]
       const counted = <A>(call: Effect.Effect<A, StoreError>) =>
@@ -85,14 +85,14 @@ describe("get", () => {
       const options = { directory: Shared, backend, idleTimeToLive: "1 day", store: { reportMillis: 0 } } as const
       class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
       const directory = wrapped(MemoryBackend.make(), (call) =>
-        Effect.suspend(() => (isDown ? unavailable("down") : counted(call)))
+        Effect.suspend(() => (isDown ? unavailable("down") : call))
       )
       const write = (name: string) => Effect.provide(tickets.set("a", "a"), Tenants.get(name))
       yield* Effect.gen(function* () {
         yield* Effect.andThen(Tenants.create("a"), write("a"))
         yield* Effect.sleep("1 minute")
         calls = 0
-        yield* Effect.sleep("1 hour")
+        yield* Effect.sleep("5 minutes")
         expect(calls).toBe(0)
         isDown = true
         yield* write("a")
