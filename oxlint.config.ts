@@ -167,6 +167,7 @@ const participants = [
   "data/collections/View.ts",
   "data/collections/map/buildThenRestart.ts",
   "data/expiry/{FutureTimes,renewals,scheduleEviction}.ts",
+  "effect/internal/TakenTokens.ts",
   "work/jobs/inbox/InboxProbe.ts"
 ]
 

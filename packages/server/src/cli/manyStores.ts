@@ -45,7 +45,7 @@ const withDirectoryOf =
   (use) =>
     Effect.scopedWith(
       Effect.fnUntraced(function* (scope) {
-        // The types of a module are gone when it runs. Its Layer must require nothing.
+        // The cast can't be checked, because the types of a module are gone when it runs.
         const services = Layer.isLayer(layer)
           ? yield* Layer.buildWithScope(layer as unknown as Layer.Layer<never, StoreError>, scope)
           : undefined
