@@ -11,10 +11,11 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { SessionNames } from "../stm/client/SessionNames.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
+import { WakeUps } from "./WakeUps.ts"
 
 const states = ["creating", "ready", "removing", "removed"] as const
 
-const Entry = Schema.Struct({
+export const Entry = Schema.Struct({
   state: Schema.Literals(states),
   /** Random. It tells this tenant from one of the same name in another directory, such as that of a staging system. */
   token: Schema.String
@@ -38,11 +39,13 @@ export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
 export class Directory<D> {
   readonly store: StoreKey<D>
   readonly entries: DMap.DMap<string, Entry, D>
+  readonly wakeUps: WakeUps<D>
 
   /** `id` is that of the class. */
   constructor(id: string, store: StoreKey<D>) {
     this.store = store
     this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store })
+    this.wakeUps = new WakeUps(id, store)
   }
 
   /** The names of the tenants that `get` accepts, in order. */
