@@ -16,6 +16,7 @@ import { keepWakeUp, takeWakeUps } from "./waking.ts"
 const defaultMaxWoken = 20
 
 export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
+  id: string,
   stores: TenantStores<E, R, D>,
   options: {
     readonly layer?: LayerOption<string, S, E2, R2> | undefined
@@ -42,7 +43,7 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
     })
     return yield* failures.attempt(name, opening)
   })
-  const map: Tenants = yield* openTenants(open, options.idleTimeToLive)
+  const map: Tenants = yield* openTenants(id, open, options.idleTimeToLive)
   if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants
