@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { denied, isTooLarge } from "../backend/errors.ts"
+import { denied, hasCode, isTooLarge, limitExceeded } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { SessionNames } from "../stm/client/SessionNames.ts"
@@ -14,6 +14,9 @@ import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import { WakeUps } from "./WakeUps.ts"
 
 const states = ["creating", "ready", "removing", "removed"] as const
+
+/** A name is the id of its tenant's wake-up, so it must be short enough for that. */
+const maxTenantNameCharacters = 255
 
 export const Entry = Schema.Struct({
   state: Schema.Literals(states),
@@ -28,12 +31,22 @@ export interface Identity {
   readonly token: string
 }
 
+export const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || entry?.state === "removed"
+
+export const isNoSuchTenant = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
+
 export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
   denied(
-    entry === undefined || entry.state === "creating"
-      ? `There is no tenant ${JSON.stringify(name)}. Nothing was opened. Check the name, or call \`create\` or \`adopt\``
-      : `The tenant ${JSON.stringify(name)} was removed. Nothing was opened. A name is never given again, so use another`,
+    isRemoved(entry)
+      ? `The tenant ${JSON.stringify(name)} was removed. Nothing was opened. A name is never given again, so use another`
+      : `There is no tenant ${JSON.stringify(name)}. Nothing was opened. Check the name, or call \`create\` or \`adopt\``,
     { code: "NoSuchTenant" }
+  )
+
+const nameTooLong = ({ length }: string): StoreError =>
+  limitExceeded(
+    `The name of a tenant has ${length} characters, and maxTenantNameCharacters is ${maxTenantNameCharacters}. Nothing was created. Name tenants by ids`,
+    { limit: "maxTenantNameCharacters", max: maxTenantNameCharacters, actual: length }
   )
 
 export class Directory<D> {
@@ -56,6 +69,11 @@ export class Directory<D> {
     )
   }
 
+  /** All entries, for a command. A stream would wait for the end of a restore that was killed, so a read comes first. */
+  get all(): Effect.Effect<ReadonlyArray<readonly [string, Entry]>, StoreError, D> {
+    return Effect.andThen(this.entries.has(""), Stream.runCollect(this.entries.stream()))
+  }
+
   entryOf(name: string): Effect.Effect<Entry | undefined, StoreError, D> {
     // A visitor may choose a name that is too long for a key.
     const entry = Effect.catchIf(this.entries.get(name), isTooLarge, () => Effect.succeedNone)
@@ -71,6 +89,7 @@ export class Directory<D> {
 
   /** Returns the entry of a name, which is `creating` if it is new. */
   reserve(name: string): Effect.Effect<Entry, StoreError, D> {
+    if (name.length > maxTenantNameCharacters) return Effect.fail(nameTooLong(name))
     return Effect.flatMap(Effect.flatten(SessionNames), (token) =>
       this.entries.getOrSet(name, () => ({ state: "creating", token }))
     )

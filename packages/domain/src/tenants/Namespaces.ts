@@ -75,6 +75,7 @@ export interface Tenants<out E, out R, out D> {
    * Creates a tenant and its store. Does nothing if the tenant exists. If it fails or is killed, call it again.
    *
    * - Errors: `InvalidInput` if the store has data or another tenant's marker. `NoSuchTenant` for a removed name.
+   *   `LimitExceeded` for a name of more than 255 characters.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: opens the store. 1 commit there, and 2 in the directory.
    */
@@ -90,6 +91,7 @@ export interface Tenants<out E, out R, out D> {
   /**
    * Deletes all data of a tenant, and closes its store for good. Once it has returned, no process can write there, and
    * the name is never given again. If it fails or is killed, call it again. Does nothing for a removed tenant.
+   * It also removes a tenant whose `create` has not ended.
    *
    * - Errors: `InvalidInput` if the store is being moved, or has left its address. Nothing has changed then.
    * - Conflicts: it stops all other use of the tenant. It can't run inside a transaction.
@@ -111,7 +113,7 @@ export interface Tenants<out E, out R, out D> {
   readonly store: (name: string) => Layer.Layer<Store, E | StoreError, R | D>
   /**
    * Makes some process open a tenant soon. Call it after you have added or resumed work without `get`, such as by
-   * `store` or by SQL. The work may be due later.
+   * `store` or by SQL. The work may be due later. Only jobs and workflows keep the tenant open.
    *
    * - Conflicts: other changes of the tenant's wake-up.
    * - Cost: 3 reads and 1 commit in the directory.

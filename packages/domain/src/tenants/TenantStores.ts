@@ -13,7 +13,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../stm/run/onlyOutside.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
-import { type Directory, type Identity, noSuchTenant } from "./Directory.ts"
+import { type Directory, type Identity, isNoSuchTenant, isRemoved, noSuchTenant } from "./Directory.ts"
 import * as marker from "./marker.ts"
 
 interface Options<E, R> {
@@ -67,12 +67,19 @@ export class TenantStores<E, R, D> {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Removing a tenant")
       const entry = yield* this.directory.entryOf(name)
-      if (entry === undefined || entry.state === "creating") return yield* noSuchTenant(name, entry)
+      if (entry === undefined) return yield* noSuchTenant(name)
       if (entry.state === "removed") return
-      yield* this.use(name, false, (store) =>
-        Effect.flatMap(marker.prepareErase(store, { name, token: entry.token }), ({ erase }) =>
-          Effect.andThen(this.directory.advance(name, "removing"), Effect.mapError(erase, unfinished(name)))
-        )
+      const tenant = { name, token: entry.token }
+      yield* this.use(name, entry.state === "creating", (store) =>
+        Effect.gen({ self: this }, function* () {
+          // A `create` may still run, so its store must be closed, too. An empty store also stands for one that was
+          // lost in the middle of a removal.
+          if (entry.state !== "ready")
+            yield* Effect.catchIf(marker.markEmpty(store, tenant), isNoSuchTenant, () => Effect.void)
+          const { erase } = yield* marker.prepareErase(store, tenant)
+          yield* this.directory.advance(name, "removing")
+          yield* Effect.mapError(erase, unfinished(name))
+        })
       )
       yield* this.directory.wakeUps.jobs.remove(name)
       yield* this.directory.advance(name, "removed")
@@ -83,7 +90,7 @@ export class TenantStores<E, R, D> {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Creating a tenant")
       const entry = yield* this.directory.reserve(name)
-      if (entry.state === "removing" || entry.state === "removed") return yield* noSuchTenant(name, entry)
+      if (isRemoved(entry)) return yield* noSuchTenant(name, entry)
       return { state: entry.state, tenant: { name, token: entry.token } }
     })
   }

@@ -73,13 +73,6 @@ export class WakeUps<D> {
     return Effect.map(openings, (found) => found.flat().length > 0)
   }
 
-  /** Whether a tenant has a wake-up, or is open in any process. */
-  isLookedAfter(name: string): Effect.Effect<boolean, StoreError, D> {
-    return this.transact(
-      Effect.zipWith(this.jobs.get(name), this.isOpen(name), (job, isOpen) => Option.isSome(job) || isOpen)
-    )
-  }
-
   /** The milliseconds until the wake-up of a closed tenant is due. `undefined` if it has none, or is open. */
   closedFor(name: string): Effect.Effect<number | undefined, StoreError, D> {
     return this.transact(

@@ -15,7 +15,8 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { isRestoreNotComplete } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
-import { Entry } from "./Directory.ts"
+import { Entry, isNoSuchTenant, isRemoved } from "./Directory.ts"
+import { refuseIfOthers } from "./marker.ts"
 import type { TenantStores } from "./TenantStores.ts"
 
 type Stores<R, D> = TenantStores<StoreError, R, D>
@@ -36,10 +37,6 @@ const several = { concurrency: 8 }
 
 const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
 
-const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || entry?.state === "removed"
-
-const isGone = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
-
 /** The error of a store does not say whose it is. The command has its own advice for one that is not empty. */
 const naming =
   (tenant: string) =>
@@ -54,7 +51,7 @@ const fileOf = (tenant: string, index: number): string =>
 
 /** Returns a summary of each file. A tenant that can't be copied does not stop the others, but the backup then fails. */
 export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, folder: string) {
-  const { entries, store } = stores.directory
+  const { all, store } = stores.directory
   yield* (yield* FileSystem.FileSystem).makeDirectory(folder, { recursive: true, mode: 0o700 })
   const summaries: Array<Backup.Summary & { readonly file: string; readonly tenant?: string | undefined }> = []
   const save = <Id = Store>(file: string, tenant?: string, options?: Backup.BackupOptions<Id>) =>
@@ -71,11 +68,11 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
       : Effect.provide(save(fileOf(tenant, index), tenant), stores.layer(tenant)).pipe(
           Effect.map((copy) => ({ tenant, entry, copy })),
           Effect.catch((error) => {
-            if (!isGone(error)) failures.push(`${JSON.stringify(tenant)}: ${error.message}`)
+            if (!isNoSuchTenant(error)) failures.push(`${JSON.stringify(tenant)}: ${error.message}`)
             return Effect.succeed({ tenant, entry: { ...entry, state: "removed" as const } })
           })
         )
-  const tenants = yield* Effect.forEach(yield* Stream.runCollect(entries.stream()), copyTenant, several)
+  const tenants = yield* Effect.forEach(yield* all, copyTenant, several)
   if (failures.length > 0)
     return yield* unavailable(
       `The backup is not complete, so its files can only be restored one by one. Mend or remove these tenants, and back up into a new folder:\n${failures.join("\n")}`
@@ -119,19 +116,23 @@ export const restore = Effect.fnUntraced(function* <R, D>(
     Effect.provideService(prepareRestore(Backup.fromFile(`${folder}/${file}`), Store, replace), Store, store)
   const ofDirectory = yield* prepare(yield* directory.store, manifest.directory)
   // After a restore that was killed, the directory is unreadable. The stores of removed tenants then still refuse.
-  const present = new Map(
-    yield* Effect.catchIf(Stream.runCollect(directory.entries.stream()), isRestoreNotComplete, () => Effect.succeed([]))
+  const readEntries = directory.all.pipe(
+    Effect.catchIf(isRestoreNotComplete, () => Effect.succeed([])),
+    Effect.map((all) => new Map(all))
   )
-  const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { copy, tenant }))
+  const present = yield* readEntries
+  const copies = manifest.tenants.flatMap(({ copy, ...listed }) => (copy === undefined ? [] : { copy, ...listed }))
   const removed = new Set(copies.map(({ tenant }) => tenant).filter((tenant) => isRemoved(present.get(tenant))))
   const inTenants = <E, R2>(use: (steps: typeof ofDirectory) => Effect.Effect<unknown, E, R2>) =>
     Effect.forEach(
       copies.filter(({ tenant }) => !removed.has(tenant)),
-      ({ copy, tenant }) =>
+      ({ copy, entry: { token }, tenant }) =>
         stores
-          .use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use))
+          .use(tenant, true, (store) =>
+            Effect.andThen(refuseIfOthers(store, { name: tenant, token }), Effect.flatMap(prepare(store, copy), use))
+          )
           .pipe(
-            Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant))),
+            Effect.catchIf(isNoSuchTenant, () => Effect.sync(() => removed.add(tenant))),
             Effect.mapError(naming(tenant))
           ),
       several
@@ -140,14 +141,16 @@ export const restore = Effect.fnUntraced(function* <R, D>(
   yield* inTenants(() => Effect.void)
   yield* onBegin
   const run = ({ close, fill, open }: typeof ofDirectory) => Effect.all([close, fill, open])
-  const entries = new Map(present)
-  const finish = Effect.suspend(() => {
+  const restoreDirectory = Effect.gen(function* () {
+    // The application has gone on creating and removing tenants since the first read.
+    const entries = yield* readEntries
+    yield* run(ofDirectory)
     for (const { copy, entry, tenant } of manifest.tenants) {
       if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
     }
     // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once.
-    return Effect.forEach(
+    yield* Effect.forEach(
       entries,
       ([tenant, entry]) =>
         Effect.andThen(
@@ -157,7 +160,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       several
     )
   })
-  yield* whileClosed(Effect.all([inTenants(run), run(ofDirectory), finish]), halfRestored)
+  yield* whileClosed(Effect.andThen(inTenants(run), restoreDirectory), halfRestored)
   return {
     summaries: summaries.filter(({ tenant }) => tenant === undefined || !removed.has(tenant)),
     removed,

@@ -81,6 +81,13 @@ export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect
   return Effect.ignore(after(engine.epoch))
 }
 
+/** Fails if a tenant of another name has the store. A store that is half restored may have no marker yet. */
+export const refuseIfOthers = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
+  run(store, (tx) => {
+    const marker = storedMarker(tx)
+    if (marker !== undefined && marker.name !== tenant.name) check(tenant, marker)
+  })
+
 /** Marks an empty store, unless it is the tenant's already. */
 export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
   run(store, (tx) => {

@@ -14,11 +14,11 @@ import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import * as Semaphore from "effect/Semaphore"
 import { isOutage } from "../backend/errors.ts"
-import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { despiteErrors, despiteOutages } from "../stm/run/patiently.ts"
 import { Store } from "../stm/store/Store.ts"
 import * as Tx from "../stm/Tx.ts"
+import { isNoSuchTenant } from "./Directory.ts"
 import { nextWork, putOff, type Work } from "./nextWork.ts"
 import type { WakeUp, WakeUps } from "./WakeUps.ts"
 
@@ -104,9 +104,6 @@ const closeIfUnused = (tenants: LayerMap.LayerMap<string, any, any>, name: strin
     return Option.exists(entry, ({ refCount }) => refCount === 0) ? tenants.invalidate(name) : Effect.void
   })
 
-const isGone = (error: unknown): boolean =>
-  StoreError.is(error) && error.reason._tag === "Denied" && error.reason.code === "NoSuchTenant"
-
 /** Runs the wake-ups of all processes until the scope closes, for at most `maxWoken` tenants at a time. */
 export const takeWakeUps = Effect.fnUntraced(function* <D, S, E>(
   wakeUps: WakeUps<D>,
@@ -130,7 +127,7 @@ export const takeWakeUps = Effect.fnUntraced(function* <D, S, E>(
   // An outage of the directory interrupts the handler. The turn has a fiber of its own, so its tenant goes on.
   const handler = (wakeUp: WakeUp) =>
     permits.withPermit(turn(wakeUp)).pipe(
-      Effect.catchIf(isGone, () => Effect.void),
+      Effect.catchIf(isNoSuchTenant, () => Effect.void),
       Effect.annotateLogs("namespace", wakeUp.name),
       Effect.forkIn(scope),
       Effect.flatMap(Fiber.join)

@@ -155,9 +155,13 @@ describe("the marker", () => {
     Effect.gen(function* () {
       const slip = () => backend("a")
       yield* Effect.forEach(["a", "b"], classOn(backend).create)
-      for (const call of [classOn(slip).create("c"), classOn(slip).remove("b"), openElsewhere(slip, "b")])
+      for (const call of [
+        classOn(slip).create("c"),
+        classOn(slip).remove("b"),
+        classOn(slip).remove("c"),
+        openElsewhere(slip, "b")
+      ])
         expect(yield* messageOf(call)).toContain('belongs to the tenant "a"')
-      expect(yield* Effect.flip(classOn(slip).remove("c"))).toMatchObject(noSuchTenant)
       expect(
         yield* messageOf(
           classOn(backend, "Staging")
@@ -240,6 +244,19 @@ describe("remove", () => {
       yield* Slow.remove("a")
     }))
 
+  test("ends a create that has failed, or that still runs", (backend) =>
+    Effect.gen(function* () {
+      const store = MemoryBackend.make()
+      const Tenants = classOn((name) => (name === "running" ? wrapped(store, (call) => call) : backend(name)))
+      yield* Effect.flip(classOn(() => wrapped(store, () => unavailable("down"))).create("failed"))
+      yield* Tenants.remove("failed")
+      const removal = Effect.provideService(Tenants.remove("running"), Shared, yield* Shared)
+      const overtaken = <A>(call: Effect.Effect<A, StoreError>, kind: string) =>
+        kind === "commit" ? Effect.andThen(Effect.orDie(removal), call) : call
+      expect(yield* Effect.flip(classOn(() => wrapped(store, overtaken)).create("running"))).toMatchObject(noSuchTenant)
+      for (const name of ["failed", "running"]) expect(yield* messageOf(Tenants.create(name))).toContain("was removed")
+    }))
+
   test("keeps out the reports that a process still has to write", (backend) =>
     Effect.gen(function* () {
       const options = { directory: Shared, backend, store: { reportMillis: 1000 } }
@@ -254,7 +271,7 @@ describe("remove", () => {
       expect(yield* keysIn(backend("a"))).toEqual([])
     }))
 
-  test("says that data may remain if it fails in the middle", () =>
+  test("says that data may remain if it fails in the middle, and can end on an empty store", (backend) =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const Tenants = classOn(() =>
@@ -262,5 +279,6 @@ describe("remove", () => {
       )
       yield* Tenants.create("a")
       expect(yield* messageOf(Tenants.remove("a"))).toContain("Call `remove` again")
+      yield* classOn(backend).remove("a")
     }))
 })

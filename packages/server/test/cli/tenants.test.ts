@@ -6,6 +6,9 @@ import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DJobs, DRef, Namespaces, Store } from "@weft/domain"
+import { restoreMarker } from "@weft/domain/core/SystemKeys"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { Operation } from "@weft/domain/extension"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -20,8 +23,10 @@ const setUp = Effect.gen(function* () {
   const at = (name: string) => path.join(folder, name)
   mkdirSync(at("data"))
   const backend = (name: string) => FileBackend.layer({ path: at(`data/${encodeURIComponent(name)}.weft`) })
+  /** The backends that a test puts in place of the usual ones. */
+  const instead = new Map<string, ReturnType<typeof backend>>()
   class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
-    backend,
+    backend: (name) => instead.get(name) ?? backend(name),
     directory: Shared,
     layer: (): Layer.Layer<never> => {
       throw new Error("The command has built the application's Layer")
@@ -44,7 +49,7 @@ const setUp = Effect.gen(function* () {
   const drop = (prefix: string) => {
     for (const file of readdirSync(at("data"))) if (file.startsWith(prefix)) rmSync(at(`data/${file}`))
   }
-  return { at, backend, drop, inTenant, notes, script, Tenants, weft, write }
+  return { at, backend, drop, instead, inTenant, notes, script, Tenants, weft, write }
 })
 
 it("restores all tenants, keeps a newer one, and revives no removed one", () =>
@@ -67,6 +72,30 @@ it("restores all tenants, keeps a newer one, and revives no removed one", () =>
       expect(again.errors).toMatch(/"left" was removed[^]*Remove those again/)
       expect(yield* notes).toEqual(["a/b: monday", "dropped: monday"])
       expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left": .*`remove` again/m)
+    })
+  ))
+
+it("restores into no store of another tenant, keeps a tenant that is created meanwhile, and ends after a kill", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, backend, instead, notes, script, weft, write } = yield* setUp
+      yield* write("acme", "monday")
+      yield* weft("backup", at("monday"))
+      yield* write("globex", "tuesday")
+      instead.set("acme", backend("globex"))
+      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain('belongs to the tenant "globex"')
+      instead.set(
+        "acme",
+        Layer.tap(backend("acme"), () => write("late", "tuesday"))
+      )
+      expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
+      instead.clear()
+      expect(yield* notes).toEqual(["acme: monday", "globex: tuesday", "late: tuesday"])
+      // A restore that is killed while it replaces the directory leaves this marker.
+      yield* script(Operation.make(Shared, "kill", (tx) => tx.set(restoreMarker, fromCounter(1))))
+      expect((yield* weft("problems")).errors).toContain("is being restored")
+      expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
+      expect(yield* notes).toEqual(["acme: monday"])
     })
   ))
 

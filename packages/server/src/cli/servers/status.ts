@@ -7,7 +7,6 @@ import * as Option from "effect/Option"
 import * as Runtime from "effect/Runtime"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { Backend } from "@weft/domain/Backend"
@@ -161,8 +160,8 @@ const ofPartitions = Effect.fnUntraced(function* (all: Partitions) {
 
 /** Checks the directory's store, which has the wake-ups, and each tenant. */
 const ofTenants = Effect.fnUntraced(function* (all: Tenants) {
-  const { entries, store, wakeUps } = all.directory
-  const listed = yield* Stream.runCollect(entries.stream())
+  const { store, wakeUps } = all.directory
+  const listed = yield* all.directory.all
   const count = yield* progress("tenants checked", listed.length)
   const ofTenant = Effect.fnUntraced(function* (tenant: string, { state }: (typeof listed)[number][1]) {
     if (state !== "ready") return unfinished(state)
