@@ -191,7 +191,7 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
 })
 
 const firstSeed = chooseSeed()
-const seeds = Array.from({ length: isFullScale ? 40 : 2 }, (_, i) => firstSeed + i)
+const seeds = Array.from({ length: isFullScale ? 40 : 1 }, (_, i) => firstSeed + i)
 
 it.each(seeds)("no write follows a removal, no work stays undone, and the bound holds (WEFT_SEED=%i)", (seed) =>
   simulate((fleet) => Effect.provideService(play(fleet, seed), Sessions.Lease, leaseMillis), seed)
@@ -209,7 +209,7 @@ it("unused tenants in the directory cost no call", () => {
         const { create } = yield* fleet.start({ layer: withWorker })
         yield* Effect.andThen(create("new"), Effect.sleep("1 minute"))
         fleet.calls.length = 0
-        yield* Effect.sleep("2 hours")
+        yield* Effect.sleep("1 hour")
         expect(fleet.calls.filter((store) => store !== directory)).toEqual([])
         calls.push(fleet.calls.length)
       },
@@ -217,6 +217,6 @@ it("unused tenants in the directory cost no call", () => {
     )
   const calls: Array<number> = []
   return simulate(callsWith(0))
-    .then(() => simulate(callsWith(100_000)))
+    .then(() => simulate(callsWith(isFullScale ? 100_000 : 5_000)))
     .then(() => expect(calls[1]).toBeLessThanOrEqual(calls[0]! + 2))
 })

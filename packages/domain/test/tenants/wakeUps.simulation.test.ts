@@ -1,8 +1,12 @@
 /** A closed tenant wakes when it has work due. */
 import { type Duration, Effect, Layer, Option, Schedule, Schema } from "effect"
+import { ClusterSchema } from "effect/cluster"
 import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
-import { DJobs, Sessions, type Store } from "../../src/index.ts"
+import * as InboxCells from "../../src/core/InboxCells.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
+import { DJobs, DSet, Sessions, Store, Tx } from "../../src/index.ts"
+import * as Operation from "../../src/stm/run/Operation.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { directory, type Fleet, seconds, simulate, wakeUps } from "./Fleet.ts"
 
@@ -13,6 +17,8 @@ const jobs = jobsFrom(0)
 const unserved = DJobs.make("unserved", { value: Schema.Number })
 
 const running = (worker: Effect.Effect<never, unknown, Store>) => Layer.effectDiscard(Effect.forkScoped(worker))
+
+const hasWakeUp = (name: string) => Effect.map(wakeUps.jobs.get(name), Option.isSome)
 
 /** Heartbeats would take most of the time of a test that lasts for days. */
 const forDays: typeof simulate = (test) =>
@@ -39,14 +45,13 @@ describe("a closed tenant wakes", () => {
         yield* use("a", jobs.add(0, { delay: "2 hours" }))
         yield* use("a", jobs.add(0, { delay: "1 hour" }))
         yield* use("b", jobs.counts)
-        expect(yield* run(Effect.forEach(["a", "b"], (name) => wakeUps.isLookedAfter(name)))).toEqual([true, false])
-        expect(yield* use("b", run(wakeUps.isLookedAfter("b")))).toBe(true)
+        expect(yield* run(Effect.forEach(["a", "b"], hasWakeUp))).toEqual([true, false])
         yield* Effect.sleep("2 days")
         expect(done).toEqual([
           ["a", 3600],
           ["a", 7200]
         ])
-        expect(seen.openings).toEqual(["a", "a", "b", "b", "a", "a"])
+        expect(seen.openings).toEqual(["a", "a", "b", "a", "a"])
       })
     ))
 
@@ -72,25 +77,38 @@ describe("a closed tenant wakes", () => {
       })
     ))
 
-  it("for a workflow's sleep, and not while it waits for a signal", () =>
+  it("for a workflow's sleep, and its signal, and by `wake` for the data that it waits for", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const Shipping = Workflow.make("Shipping", { payload: {}, idempotencyKey: () => "one" })
         const [start, days] = [yield* seconds, [] as Array<number>]
         const note = Effect.map(seconds, (now) => void days.push(Math.floor((now - start) / 60) / 1440))
+        const [receipt, paid] = [DurableDeferred.make("receipt"), DSet.make("paid", { value: Schema.Int })]
+        const untilPaid = Effect.orDie(Tx.transact(Effect.flatMap(paid.has(1), Tx.check)))
         const shipping = Shipping.toLayer(
           Effect.fnUntraced(function* () {
             for (const name of ["first", "second"]) yield* DurableClock.sleep({ name, duration: "1 day" })
             yield* Activity.make({ name: "ship", execute: note })
-            yield* DurableDeferred.await(DurableDeferred.make("receipt"))
+            yield* DurableDeferred.await(receipt)
+            yield* Activity.make({ name: "bill", execute: note })
+            yield* Activity.make({ name: "payment", execute: untilPaid }).annotate(ClusterSchema.WithTransaction, true)
+            yield* Activity.make({ name: "thank", execute: note })
           })
         )
         const layer = () => Layer.provideMerge(shipping, WeftWorkflow.layer())
         const { create, run, use } = yield* fleet.start({ layer })
         yield* create("a")
-        yield* use("a", Shipping.execute({}, { discard: true }))
+        const executionId = yield* use("a", Shipping.execute({}, { discard: true }))
         yield* Effect.sleep("3 days")
-        expect([days, yield* run(wakeUps.isLookedAfter("a"))]).toEqual([[2], false])
+        expect([days, yield* run(hasWakeUp("a"))]).toEqual([[2], false])
+        const web = yield* fleet.start({ layer: () => WeftWorkflow.layer(), maxWoken: 0 })
+        const token = DurableDeferred.tokenFromExecutionId(receipt, { workflow: Shipping, executionId })
+        yield* Effect.andThen(
+          web.use("a", DurableDeferred.succeed(receipt, { token, value: undefined })),
+          Effect.sleep("1 day")
+        )
+        yield* Effect.all([web.use("a", paid.add(1)), web.run(web.Tenants.wake("a")), Effect.sleep("1 minute")])
+        expect(days).toEqual([2, 3, 4])
       })
     ))
 
@@ -125,6 +143,23 @@ describe("a closed tenant wakes", () => {
       })
     ))
 
+  it("for a row of the inbox, also if its name is as long as may be", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const [{ done }, web, name] = [yield* withWorker(fleet), yield* fleet.start(), "界".repeat(255)]
+        const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value: 0 }))
+        const key = InboxCells.rowKey("jobs", "waiting", encodePart(1))
+        expect((yield* Effect.flip(web.create(`${name}x`))).message).toContain("maxTenantNameCharacters")
+        yield* Effect.all([web.create(name), web.use(name, jobs.add(0)), Effect.sleep("10 seconds")])
+        yield* web.use(
+          name,
+          Operation.make(Store, "addRow", (tx) => tx.set(key, row))
+        )
+        yield* Effect.sleep("10 seconds")
+        expect(done).toHaveLength(2)
+      })
+    ))
+
   it("at the earliest time that any process has set", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
@@ -150,19 +185,19 @@ describe("work that is not due", () => {
     ))
 
   it.each([
-    ["has no worker", unserved.add(0), 1],
-    ["can't be read", jobsFrom(-1).add(-1), 0]
-  ])("is a job that %s. It is tried less and less often, and hides no other", (_, add, warnings) =>
+    ["has no worker", unserved.add(0), { warnings: 1, hours: 200 * 24, mostOpenings: 24, isGivenUp: true }],
+    ["can't be read", jobsFrom(-1).add(-1), { warnings: 0, hours: 1, mostOpenings: 9, isGivenUp: false }]
+  ])("is a job that %s. It is tried less and less often, and hides no other", (_, add, expected) =>
     simulate((fleet) =>
       Effect.gen(function* () {
         const { create, done, run, seen, use } = yield* withWorker(fleet)
         yield* create("a")
-        yield* use("a", Effect.andThen(add, jobs.add(0, { delay: "5 days" })))
-        yield* Effect.sleep("200 days")
-        expect(done).toEqual([["a", 5 * 86_400]])
-        expect(seen.openings.length).toBeLessThan(25)
-        expect([seen.open.size, yield* run(wakeUps.isLookedAfter("a"))]).toEqual([0, false])
-        expect(fleet.logs.filter((log) => log.includes("maxWoken: 0"))).toHaveLength(warnings)
+        yield* use("a", Effect.andThen(add, jobs.add(0, { delay: "50 minutes" })))
+        yield* Effect.sleep(expected.hours * 3_600_000)
+        expect(done).toEqual([["a", 3000]])
+        expect(seen.openings.length).toBeLessThanOrEqual(expected.mostOpenings)
+        expect([seen.open.size, yield* run(hasWakeUp("a"))]).toEqual([0, !expected.isGivenUp])
+        expect(fleet.logs.filter((log) => log.includes("maxWoken: 0"))).toHaveLength(expected.warnings)
       }).pipe(Effect.provideService(Sessions.Lease, "20 days"))
     )
   )
@@ -183,12 +218,12 @@ describe("work that is not due", () => {
   it("runs when its rate limit allows", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
-        const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 1, per: "1 hour" } })
+        const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 1, per: "3 minutes" } })
         const { create, done, use } = yield* withWorker(fleet, {}, limited)
         yield* create("a")
-        yield* use("a", Effect.forEach([0, 0, 0, 0], limited.add))
-        yield* Effect.sleep("6 hours")
-        expect([done.length, fleet.logs]).toEqual([4, []])
+        yield* use("a", Effect.forEach([0, 0, 0], limited.add))
+        yield* Effect.sleep("15 minutes")
+        expect([done.length, fleet.logs]).toEqual([3, []])
       })
     ))
 })
@@ -276,6 +311,17 @@ describe("after a failure", () => {
         yield* dying.kill
         yield* Effect.sleep("20 seconds")
         expect(done).toHaveLength(1)
+      })
+    ))
+
+  it("of the only process with a worker, its job does not keep the tenant open", () =>
+    simulate(
+      Effect.fnUntraced(function* (fleet) {
+        const dying = yield* withWorker(fleet, openFor)
+        yield* Effect.all([dying.create("a"), dying.use("a", jobs.add(1000)), Effect.sleep("1 second"), dying.kill])
+        const { seen } = yield* fleet.start({ layer: () => Layer.empty })
+        yield* Effect.sleep("80 seconds")
+        expect([seen.openings, seen.open.size]).toEqual([["a"], 0])
       })
     ))
 
