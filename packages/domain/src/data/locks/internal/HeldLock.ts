@@ -180,7 +180,9 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       return result
     })
     return Effect.flatMap(run, ({ value, version }) => {
-      if (value === "gone" || !this.recordGrant(version)) return this.failAsLost()
+      // A store that closes ends its session first, which wakes this wait.
+      if (value === "gone" || !this.recordGrant(version))
+        return Effect.mapError(this.failAsLost(), (lost) => (this.engine.isClosing ? this.engine.closedError() : lost))
       const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
       this.nodes = [...this.nodes.filter(({ node }) => !stronger.has(node)), ...changed]
       return Effect.void
