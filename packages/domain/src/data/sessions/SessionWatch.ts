@@ -118,6 +118,11 @@ class SessionWatch {
     })
   }
 
+  /** Treats a session that has ended like that of another process, although its scope is still open. */
+  disown(sid: string): void {
+    this.own.delete(sid)
+  }
+
   /** Watches for as long as the store has any session. */
   whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
     this.isNeeded = true

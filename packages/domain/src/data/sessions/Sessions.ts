@@ -336,6 +336,7 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   // The session may also have been lost. Either way, the process goes on watching until the store has no session. So
   // a dead process is removed even if all others hold their sessions only briefly.
   watchOf(engine, store).whileAnyExists(yield* Clock.Clock)
+  watchOf(engine, store).disown(session.id)
   if (session.isRemoved) engine.fork(Scope.close(scope, Exit.void))
 })
 

@@ -154,6 +154,21 @@ describe("the shared session", () => {
   )
 
   it(
+    "leaves no ticks behind if it is lost in an outage, and never used again",
+    inWorld(function* ({ open, sessions }) {
+      const { run, state } = yield* open()
+      const session = yield* run(current)
+      state.isDead = true
+      yield* Effect.sleep("30 seconds")
+      state.isDead = false
+      yield* Effect.sleep("5 minutes")
+      const { calls } = state
+      yield* Effect.sleep("5 minutes")
+      expect([session.isLost(), sessions(), state.calls - calls]).toEqual([true, 0, 0])
+    })
+  )
+
+  it(
     "leaves the watch running after it has closed, until a dead process is removed",
     inWorld(function* ({ open, sessions }) {
       const [brief, dying] = [yield* open(), yield* open()]
