@@ -5,6 +5,7 @@ import { expect } from "vitest"
 import { Backends, PostgresTx } from "@weft/backends"
 import { DJobs, Move, Store } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
+import { locks } from "../../packages/backends/src/internal/postgres/inbox/inboxLocks.ts"
 import { session, workerOf } from "../../packages/backends/test/postgres/inboxTools.ts"
 import {
   clientLayer,
@@ -47,9 +48,32 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       yield* on(from)(Effect.replicateEffect(Effect.delay(names.set("ada", 1), 50), 40))
       yield* late(`${add(3)}; commit`)
       yield* Fiber.join(mover)
-      expect(yield* Effect.flip(sql(add(-1)))).toContain("Add it at the new place")
+      expect(yield* Effect.flip(sql(add(-1)))).toContain("add it at the new place")
       const got = yield* on(file)(Effect.scoped(Effect.flatMap(workerOf(mails), ({ take }) => take(4))))
       expect(new Set(got)).toEqual(new Set([0, 1, 2, 3]))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("wakes a worker that has rested since before its store moved here", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [from, to] = [`file:${yield* directory}/old.weft`, Backends.layer(`${url()}?weftSchema=${schema}`)]
+      const store = Layer.provide(
+        Store.layer(Backends.layer(from)),
+        Layer.succeed(Move.Places, () => to)
+      )
+      yield* Effect.gen(function* () {
+        const { take } = yield* workerOf(mails)
+        yield* Move.run({ from: Backends.layer(from), to, name: "next", force: true })
+        const { engine } = yield* Store
+        yield* until(() => engine.backend.inbox !== undefined)
+        const sql = yield* session(url())
+        // A worker that relays holds a lock of the inbox. Before that, any read of the queue could find the row.
+        const sleepers = sql(`select from pg_locks where locktype = 'advisory' and classid = ${locks.sleepers}`)
+        yield* until(sleepers, (rows) => rows.length > 0)
+        yield* sql(`select ${schema}.add_job('mails', '1')`)
+        expect(yield* take(1)).toEqual([1])
+      }).pipe(Effect.scoped, Effect.provide(store))
     }).pipe(Effect.scoped)
   )
 

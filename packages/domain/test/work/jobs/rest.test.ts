@@ -301,6 +301,18 @@ describe("a resting worker", () => {
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
   })
 
+  for (const keepCancelled of [1_000 * day, Infinity])
+    test(`keeps its jobs for ${keepCancelled} ms after a worker with a shorter retention has left`, function* (world) {
+      const startWith = (keepCancelled: number) =>
+        world.start(DJobs.make("mails", { value, keepCancelled }).worker(world.note))
+      yield* world.run(cancelled(mails, "a"))
+      yield* startWith(keepCancelled)
+      const shorter = yield* startWith(2 * hour)
+      expect(yield* world.callsIn(anHour)).toEqual(none)
+      yield* Effect.andThen(Fiber.interrupt(shorter), Effect.sleep(3 * day))
+      expect(yield* world.run(mails.counts)).toMatchObject({ cancelled: 1 })
+    })
+
   test("ends the hold of a group", function* ({ note, open, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(mails.group("g").hold("1 hour")), Effect.sleep(hour + 3 * second))

@@ -133,14 +133,17 @@ export class Relay {
   during<B, E>(take: (stop: () => void) => Effect.Effect<B, E, any>): Effect.Effect<B, E, any> {
     return Effect.flatMap(this.inbox.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
-      // The relay retries after every error. If an error lasts, the take meets it, too, and reports it.
-      const run = engine.outages.retry(this.run(), () => true)
       return Effect.acquireUseRelease(
-        Effect.forkChild(Effect.delay(run, takePatienceMillis)),
+        Effect.forkChild(Effect.delay(this.runBesideWait, takePatienceMillis)),
         (fiber) => take(() => fiber.interruptUnsafe()),
         Fiber.interrupt
       )
     })
+  }
+
+  /** Like `run`, beside a wait for a job. It retries after every error. If an error lasts, that wait reports it. */
+  get runBesideWait(): Effect.Effect<never, StoreError, any> {
+    return this.with((_, { engine }) => engine.outages.retry(this.run(), () => true))
   }
 
   /** Relays the first rows, and some refused ones if their time has come. Returns whether more may be left. */

@@ -23,7 +23,7 @@ import { keysAfter } from "../stored/JobKeys.ts"
 import * as Gates from "../stored/limits/gates.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
-import { hasRetention, type Kept, retentionKey, storeRetention } from "../stored/states/retention.ts"
+import { hasRetention, isStoredShorter, type Kept, retentionKey, storeRetention } from "../stored/states/retention.ts"
 import { sweepLater } from "../stored/states/sweepLater.ts"
 import type { ClockRepair } from "./ClockRepair.ts"
 import type { KeepCounts } from "./keepCounts.ts"
@@ -74,7 +74,10 @@ export class Rest {
   untilWork(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
     const { base, onDead, relay } = this.queue
     const onCall = Effect.flatMap(base.store, ({ engine }: StoreShape) => watchOf(engine, base.store).onCall)
-    const relayed = relay.during(() => Effect.raceFirst(this.wait(isNew), onCall))
+    // The relay also runs on a store without an inbox, because that store may move to a place that has one.
+    const relaying = Effect.andThen(Effect.ignore(relay.runBesideWait), Effect.never)
+    // Each rest needs a wait of its own, which has heard of no job yet.
+    const relayed = Effect.raceAllFirst([Effect.suspend(() => this.wait(isNew)), onCall, relaying])
     return onDead?.during(relayed) ?? relayed
   }
 
@@ -83,7 +86,7 @@ export class Rest {
     let hasHeardOfJob = false
     const look = this.operation((tx, clock): Wake | undefined => {
       if (hasHeardOfJob) return "job"
-      this.prefetch(tx, isNew ? [cells.scheduler, retentionKey(cells.name)] : [])
+      this.prefetch(tx, isNew ? [cells.scheduler, retentionKey(cells.name)] : [retentionKey(cells.name)])
       // The options of the newest worker rule. So it takes the role of a scheduler, or else stores its retention.
       if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
       const dutyMillis = this.nextDuty(tx, clock)
@@ -91,7 +94,8 @@ export class Rest {
       const hasJob = tx.range(firstOf(cells.lists.waiting)).length > 0
       const mayStart = limits.countStartable(tx, 1) > 0
       if (hasJob && mayStart) return isNew ? "duty" : "job"
-      if (isNew && !hasRetention(tx, cells.name, kept)) {
+      // While all workers rest, any process sweeps by the stored times. These may be those of a worker that has left.
+      if (isNew ? !hasRetention(tx, cells.name, kept) : isStoredShorter(tx, cells.name, kept)) {
         storeRetention(tx, cells.name, kept)
         sweepLater(tx, base.store, cells.name)
         return undefined

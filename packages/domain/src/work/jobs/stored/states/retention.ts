@@ -31,6 +31,15 @@ export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>
   return stored !== undefined && JSON.stringify(jsonOf(stored)) === JSON.stringify(limitedOf(kept))
 }
 
+const storedRetention = (tx: TxView, name: string): ReadonlyArray<Kept> => {
+  const stored = tx.get(retentionKey(name))
+  return stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
+}
+
+/** Whether a sweep would remove the jobs of some state earlier than these times allow. */
+export const isStoredShorter = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean =>
+  storedRetention(tx, name).some(([state, millis]) => kept.some((own) => own[0] === state && millis < own[1]))
+
 /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
 export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kept, max: number): boolean => {
   if (keepMillis === Number.POSITIVE_INFINITY) return false
@@ -50,8 +59,7 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const laterMillis = tx.nowMillis() + sweepIntervalMillis
   tx.prefetch([cells.scheduler, retentionKey(name)], [])
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
-  const stored = tx.get(retentionKey(name))
-  const kept = stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
+  const kept = storedRetention(tx, name)
   // A damaged entry may survive its removal, and would be found again without end. So more is due only if the first
   // entry is really gone.
   const hasMore = (each: Kept) => {
