@@ -213,7 +213,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const inboxFronts = new InboxFronts(server, store.schema, namespace)
   const send: typeof store.read = (request, wanted) => inboxFronts.read(request, (split) => store.read(split, wanted))
   const read = yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls })
-  const changes = yield* ChangeReader.make(changeSource(store, notifier))
+  const changes = yield* ChangeReader.make(changeSource(store, notifier, clock))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
   const open = store.open()
   // The schema may have been dropped since another store of this process has installed it.
@@ -257,7 +257,11 @@ export const make = Effect.fnUntraced(function* (given: Options) {
 })
 
 /** Connects a `ChangeReader` to this store: it reads the log by `store`, and hears of new commits from `notifier`. */
-const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({
+const changeSource = (
+  store: PostgresStore,
+  notifier: Notifier.Notifier,
+  clock: StoreClock
+): ChangeReader.ChangeSource => ({
   readLog: (from, interests) => store.readLog(from, interests),
   listen: Effect.fnUntraced(function* ({ version, wake }) {
     const followed = new Set<ChangeReader.Interest>()
@@ -268,7 +272,7 @@ const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): Change
     store.onNewVersion = (own) => {
       if (own === "all" || !notifier.isListening() || [...followed].some(({ channel }) => own.has(channel))) wake()
     }
-    const listenTo = yield* notifier.watch({ namespace: store.namespace, version, wake })
+    const listenTo = yield* notifier.watch({ namespace: store.namespace, version, wake, clock })
     return Effect.fnUntraced(function* (interest) {
       yield* Effect.addFinalizer(() => Effect.sync(() => followed.delete(interest)))
       followed.add(interest)

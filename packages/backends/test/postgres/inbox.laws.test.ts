@@ -1,4 +1,5 @@
 /** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
+import { setTimeout } from "node:timers/promises"
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
@@ -49,7 +50,21 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   })
 }
 
-onPgBouncer("the inbox behind PgBouncer", (on) => basics(testOn(on)))
+onPgBouncer("the inbox behind PgBouncer", (on) => {
+  basics(testOn(on))
+
+  testOn(on)("a resting worker finds a row although its `listenUrl` drops notifications", function* (t) {
+    const place = { ...t.place, listenUrl: t.place.url }
+    const program = Effect.gen(function* () {
+      const worker = yield* workerOf(mails)
+      // The relay's last read comes soon after it has begun to listen.
+      yield* Effect.promise(() => setTimeout(1500))
+      yield* t.add("mails", '"a"')
+      assert.deepStrictEqual(yield* worker.take(1), ["a"])
+    })
+    yield* program.pipe(Effect.scoped, withoutTimers(place))
+  })
+})
 
 onPostgres("the inbox", (on) => {
   const test = testOn(on)

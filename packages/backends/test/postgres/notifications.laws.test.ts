@@ -49,6 +49,24 @@ onPostgres("notifications", ({ fresh, url }) => {
       })
   )
 
+  it.live("the poll tells a store that only waits that the server's clock has jumped", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const store = yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema })
+      const clock = store.capabilities.clock!
+      yield* follow(new Client(store), [users])
+      // At first the stream reads the log, which also tells the time.
+      yield* until(
+        Effect.gen(function* () {
+          tap.calls.length = 0
+          clock.observe(Date.now() + 3_600_000, clock.monotonicMillis())
+          yield* until(() => clock.nowMillis() < Date.now() + 60_000)
+          return !tap.calls.includes("read_log")
+        })
+      )
+    })
+  )
+
   it.live("a process listens to at most 256 names, asks for them together, and leaves unused ones together", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())

@@ -21,6 +21,7 @@ import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
 import * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
+import type { StoreClock } from "@weft/domain/BackendKit"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Channel } from "@weft/domain/core/keys/Channels"
@@ -50,6 +51,8 @@ export interface Watcher {
   readonly version: () => Version
   /** Tells the watcher to read the log. If it gets a `version` and has reached that one by then, it need not read. */
   readonly wake: (version?: Version) => void
+  /** The estimate of the server's time. The poll corrects it, so that a store without calls notices a jump. */
+  readonly clock: StoreClock
 }
 
 /** Someone who waits for the jobs that SQL adds to a queue. */
@@ -128,6 +131,8 @@ class Watchers {
   readonly channels = new ByName<Watcher>()
   readonly inboxes = new ByName<InboxWatcher>()
   isListening = false
+  /** Whether the listening connection ends at the server itself. A pooler may accept `LISTEN`, and pass nothing on. */
+  isDirect = false
   /** Ends the wait for the next poll. */
   readonly pollNow = Latch.makeUnsafe()
 
@@ -220,7 +225,8 @@ const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => 
     const scope = yield* Scope.fork(yield* Effect.scope)
     const connection = yield* Scope.provide(endpoint.connect({ listenerName }), scope)
     const { change, notifications } = yield* listenToNames(connection, schema)
-    yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
+    const { rows } = yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
+    watchers.isDirect = rows[0]!["pid"] === connection.driver.processId
     watchers.setListening(true)
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(payload))
@@ -253,6 +259,8 @@ const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => 
 interface Polled {
   readonly versions: ReadonlyArray<Version | null>
   readonly has_rows: ReadonlyArray<boolean>
+  /** The server's time, since 1970. */
+  readonly seconds: number
 }
 
 /**
@@ -267,14 +275,20 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   yield* Effect.timeoutOption(watchers.pollNow.await, waitMillis)
   watchers.pollNow.closeUnsafe()
   const all = [...watchers.stores]
-  // The inboxes are polled only while there is no listening connection. That connection notices every new row.
-  const inboxes = (watchers.isListening ? [] : [...watchers.inboxes.all.values()])
+  // A connection that listens at the server itself notices every new row, so the inboxes need no poll then.
+  const inboxes = (watchers.isListening && watchers.isDirect ? [] : [...watchers.inboxes.all.values()])
     .flatMap((sameName) => [...sameName])
     .flatMap((watcher) => watcher.ranges().map((range) => ({ ...watcher, ...range })))
   if (all.length + inboxes.length === 0) return
-  const { has_rows: hasRows, versions } = yield* server
+  const sentMillis = performance.now()
+  const {
+    has_rows: hasRows,
+    seconds,
+    versions
+  } = yield* server
     .query<Polled>(
-      `select ${quoted(schema)}.read_versions($1) as versions, ${quoted(schema)}.read_inboxes($2, $3, $4) as has_rows`,
+      `select ${quoted(schema)}.read_versions($1) as versions, ${quoted(schema)}.read_inboxes($2, $3, $4) as has_rows,
+        extract(epoch from clock_timestamp())::float8 as seconds`,
       [
         ...[all, inboxes].map((some) => some.map(({ namespace }) => namespace)),
         inboxes.map(({ start }) => bytesOf(start)),
@@ -283,9 +297,15 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
     )
     // If the poll fails, the empty result wakes all watchers. Each then reads by itself, and reports the error.
     .pipe(
-      Effect.match({ onSuccess: ({ rows }) => rows[0]!, onFailure: (): Polled => ({ versions: [], has_rows: [] }) })
+      Effect.match({
+        onSuccess: ({ rows }) => rows[0]!,
+        onFailure: (): Polled => ({ versions: [], has_rows: [], seconds: 0 })
+      })
     )
-  all.forEach((watcher, i) => versions[i] !== watcher.version() && watcher.wake())
+  const tookMillis = performance.now() - sentMillis
+  all.forEach(({ clock, version, wake }, i) =>
+    versions[i] === version() ? clock.observe(Math.floor(seconds * 1000), clock.monotonicMillis() - tookMillis) : wake()
+  )
   inboxes.forEach((watcher, i) => hasRows[i] !== false && watcher.wake())
 })
 

@@ -34,6 +34,6 @@ export const mayHaveListeners = (schema: string): string => {
 /** After this statement, each commit is either visible, or finds a listener for as long as the session lasts. */
 export const registerListenerSql = (schema: string): string => {
   const { committing, listening } = locksOf(schema)
-  return `select ${setLockTimeout(registerTimeout)} as timeout,
+  return `select ${setLockTimeout(registerTimeout)} as timeout, pg_backend_pid() as pid,
     pg_advisory_lock_shared(${listening})::text as listening, pg_advisory_xact_lock(${committing})::text as waited`
 }
