@@ -39,7 +39,7 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
 
 withRedis("pushed changes", () => {
   it.live(
-    "no idle worker follows all commits or its whole queue, and jobs run also after their connections were cut",
+    "no worker that is awake follows all commits or its whole queue, and jobs run also after their connections were cut",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -65,8 +65,8 @@ withRedis("pushed changes", () => {
             yield* Effect.provideContext(jobs.cancel(id), producer)
             assert.strictEqual(yield* Queue.take(done), -1)
           }
-          const channels = yield* ask(server, "PUBSUB", "CHANNELS")
-          for (const name of wide) assert.notInclude(channels, name)
+          // The workers began at rest, where they follow the whole queue. A subscription outlasts its last stream.
+          yield* until(ask(server, "PUBSUB", "CHANNELS"), (channels) => wide.every((name) => !channels.includes(name)))
         })
       ),
     120_000

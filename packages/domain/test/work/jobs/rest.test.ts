@@ -313,6 +313,12 @@ describe("a resting worker", () => {
       expect(yield* world.run(mails.counts)).toMatchObject({ cancelled: 1 })
     })
 
+  test("rests beside a worker that keeps one state longer, and another shorter", function* (world) {
+    yield* world.start(DJobs.make("mails", { value, keepCancelled: day, keepDead: hour }).worker(world.note))
+    yield* world.start(DJobs.make("mails", { value, keepCancelled: hour, keepDead: day }).worker(world.note))
+    expect(yield* world.callsIn(Effect.sleep(10 * second))).toEqual(none)
+  })
+
   test("ends the hold of a group", function* ({ note, open, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(mails.group("g").hold("1 hour")), Effect.sleep(hour + 3 * second))

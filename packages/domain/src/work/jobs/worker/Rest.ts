@@ -23,7 +23,7 @@ import { keysAfter } from "../stored/JobKeys.ts"
 import * as Gates from "../stored/limits/gates.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
-import { hasRetention, isStoredShorter, type Kept, retentionKey, storeRetention } from "../stored/states/retention.ts"
+import { hasRetention, type Kept, raisedRetention, retentionKey, storeRetention } from "../stored/states/retention.ts"
 import { sweepLater } from "../stored/states/sweepLater.ts"
 import type { ClockRepair } from "./ClockRepair.ts"
 import type { KeepCounts } from "./keepCounts.ts"
@@ -95,8 +95,9 @@ export class Rest {
       const mayStart = limits.countStartable(tx, 1) > 0
       if (hasJob && mayStart) return isNew ? "duty" : "job"
       // While all workers rest, any process sweeps by the stored times. These may be those of a worker that has left.
-      if (isNew ? !hasRetention(tx, cells.name, kept) : isStoredShorter(tx, cells.name, kept)) {
-        storeRetention(tx, cells.name, kept)
+      const retention = isNew ? kept : raisedRetention(tx, cells.name, kept)
+      if (!hasRetention(tx, cells.name, retention)) {
+        storeRetention(tx, cells.name, retention)
         sweepLater(tx, base.store, cells.name)
         return undefined
       }

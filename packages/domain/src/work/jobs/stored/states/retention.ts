@@ -26,19 +26,22 @@ export const storeRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kep
   tx.set(retentionKey(name), jsonValue(limitedOf(kept)))
 
 /** Whether these are the times that are stored. */
-export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean => {
-  const stored = tx.get(retentionKey(name))
-  return stored !== undefined && JSON.stringify(jsonOf(stored)) === JSON.stringify(limitedOf(kept))
-}
+export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean =>
+  JSON.stringify(storedRetention(tx, name)) === JSON.stringify(limitedOf(kept))
 
 const storedRetention = (tx: TxView, name: string): ReadonlyArray<Kept> => {
   const stored = tx.get(retentionKey(name))
   return stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
 }
 
-/** Whether a sweep would remove the jobs of some state earlier than these times allow. */
-export const isStoredShorter = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean =>
-  storedRetention(tx, name).some(([state, millis]) => kept.some((own) => own[0] === state && millis < own[1]))
+/**
+ * Returns the stored times, each raised to the given one. None falls, so workers that each keep another state longer
+ * don't overwrite each other for ever.
+ */
+export const raisedRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): ReadonlyArray<Kept> => {
+  const own = new Map(kept)
+  return storedRetention(tx, name).map(([state, millis]) => [state, Math.max(millis, own.get(state) ?? 0)])
+}
 
 /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
 export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kept, max: number): boolean => {
