@@ -3,7 +3,7 @@ import { Effect, Layer, References, type Scope, Semaphore } from "effect"
 import { allKeys } from "../../src/admin/backup/copyStore.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
-import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import type { Reply } from "../../src/core/commits/Commit.ts"
 import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
 import { DirectWriter } from "../../src/stm/store/moves/DirectWriter.ts"
 import * as FarStore from "../support/FarStore.ts"
@@ -59,15 +59,13 @@ export class Servers {
       if (this.silent.has(name)) return Effect.delay(reachable, 1000)
       return this.down.has(name) ? Effect.fail(isDown(name)) : Effect.sleep(1)
     })
-    const commit = (request: CommitRequest) =>
-      Effect.map(
-        this.commitMillis > 0 ? Effect.delay(store.commit([request]), this.commitMillis) : store.commit([request]),
-        ([reply]) => {
-          if (reply!._tag === "Committed") this.commits++
-          return reply!
-        }
-      )
-    const oneAtATime: typeof store.commit = (requests) => mutex.withPermit(Effect.forEach(requests, commit))
+    // A batch stays whole, because its requests may depend on each other. It is counted as its time passes.
+    const count = ({ _tag }: Reply) => {
+      const counted = Effect.sync(() => void (_tag === "Committed" && this.commits++))
+      return this.commitMillis > 0 ? Effect.delay(counted, this.commitMillis) : counted
+    }
+    const oneAtATime: typeof store.commit = (requests) =>
+      mutex.withPermit(Effect.tap(store.commit(requests), (replies) => Effect.forEach(replies, count)))
     return { ...FarStore.remote({ ...store, commit: oneAtATime }, { there: reachable }), raiseEpoch: store.raiseEpoch }
   }
 }
